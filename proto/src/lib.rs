@@ -37,6 +37,7 @@
 //! | `nokvpb_metadata` | users and keyspaces, as a standby and the log backup copy them |
 //! | `nokvpb_consistency` | the consistency check between replicas |
 //! | `nokvpb_statistics` | the statistics of a store |
+//! | `nokvpb_formation` | finding and creating a cluster |
 //! | `nokvpb_slow` | a store's slow requests |
 //! | `nokvpb_diagnostics` | what a node reports about itself and its machine |
 //! | `nokvpb_recovery` | recovery of regions that have lost a majority |

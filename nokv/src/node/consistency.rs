@@ -21,7 +21,7 @@ pub(crate) struct Parts {
     /// Opened read-only; `None` if placement was never hosted here.
     pub(crate) placement: Option<RocksEngine>,
     /// A region of the store has taken part in replication.
-    has_history: bool,
+    pub(super) has_history: bool,
 }
 
 impl Parts {
@@ -55,13 +55,15 @@ impl Parts {
     /// It would.
     pub(super) fn check_placement(&self, engine: &RocksEngine, options: &NodeOptions) -> Result<(), NodeError> {
         let has_placement = self.placement.as_ref().map(StoreIdent::load).transpose()?.flatten().is_some();
-        if has_placement || !self.has_history || options.placement.is_none() || !options.join.is_empty() {
+        let joins_others = options.join.iter().any(|it| it != options.advertise.as_ref().unwrap_or(&options.listen));
+        if has_placement || !self.has_history || options.placement.is_none() || joins_others {
             return Ok(());
         }
         // A store that joined without hosting placement becomes a member of the existing one.
         let Some(ident) = StoreIdent::load(engine)? else { return Ok(()) };
         let knows_others = KeptAddresses::load(engine.clone())?.entries().keys().any(|store| *store != ident.store);
-        if knows_others && ident.cluster != 0 && placement_role::bootstraps_alone(options) {
+        if knows_others && ident.cluster != 0 && (placement_role::bootstraps_alone(options) || !options.join.is_empty())
+        {
             return Ok(());
         }
         let path = options.workdir.join(placement_host::DIRECTORY);

@@ -16,8 +16,10 @@ use nokv_transport::{AddressBook, StoreId};
 use slog::{Logger, warn};
 
 use super::consistency::Parts;
+use super::formation::Formation;
 use super::handshaker::Handshaker;
 use super::identity::Identifying;
+use super::interim::Interim;
 use super::placement_role::{self, myself};
 use super::{NodeError, NodeOptions, embedded, layout};
 
@@ -27,6 +29,8 @@ pub(super) struct OpenDirectory {
     log: Arc<dyn RaftLog>,
     /// Of a directory that was used without a server.
     embedded: Option<EmbeddedRecord>,
+    /// A region of it has taken part in replication.
+    has_history: bool,
 }
 
 /// A directory that fits the store.
@@ -67,17 +71,18 @@ impl OpenDirectory {
         let workdir = std::path::absolute(&options.workdir).map_err(|error| refuse(error.to_string()))?;
         let check = |engine: Option<&RocksEngine>| -> Result<_, NodeError> {
             let parts = Parts::read(&workdir, engine)?;
-            let Some(engine) = engine.filter(|_| !is_recovery) else { return Ok((parts.log, None)) };
+            let Some(engine) = engine.filter(|_| !is_recovery) else { return Ok((parts, None)) };
             parts.check_placement(engine, options)?;
             if let Some(reason) = StoreFence::load(engine.clone())?.refusal() {
                 return Err(refuse(reason));
             }
-            Ok((parts.log, embedded::record(engine, options)?))
+            Ok((parts, embedded::record(engine, options)?))
         };
-        let (engine, (log, embedded)) = RocksEngine::open_checked(&options.workdir, &options.rocks, check)?;
+        let (engine, (Parts { log, has_history, .. }, embedded)) =
+            RocksEngine::open_checked(&options.workdir, &options.rocks, check)?;
         let log = FileRaftLog::resume(log, &FileLogOptions::default(), engine.clone())?;
         options.workdir = workdir;
-        Ok(Self { engine, log: Arc::new(log), embedded })
+        Ok(Self { engine, log: Arc::new(log), embedded, has_history })
     }
 
     /// Finds out whose it is, and gives a new one its identity and its regions; `options.store` is known afterwards.
@@ -88,10 +93,11 @@ impl OpenDirectory {
         self,
         options: &mut NodeOptions,
         (link, oracle): (Option<&PlacementLink>, Option<&Arc<dyn TimestampOracle>>),
+        (formation, interim): (&Arc<Formation>, &Interim),
         address: SocketAddr,
         logger: &Logger,
     ) -> Result<Disk, NodeError> {
-        let Self { engine, log, embedded } = self;
+        let Self { engine, log, embedded, has_history } = self;
         // What it holds becomes the first region's.
         let to_take_over = embedded.filter(|record| !record.serves);
         if let (Some(record), Some(oracle), true) = (&to_take_over, oracle, options.tso.is_some()) {
@@ -108,9 +114,15 @@ impl OpenDirectory {
         }
         let recorded = StoreIdent::load(&engine)?;
         let describe = |store| myself(options, store, address);
-        let identifying = Identifying { options, link, describe, book: &book, log: logger };
+        let identifying = Identifying { options, link, formation, interim, describe, book: &book, log: logger };
         let ident = identifying.identify(&engine).await?;
         options.store = ident.store;
+        let was_interrupted = formation.is_listed() && !has_history && has_first_region(&engine, ident.store)?;
+        if formation.founding().is_some() || was_interrupted {
+            // From here on, a founder starts like a single node that was told to be a new cluster.
+            options.join.clear();
+            options.names_cluster = true;
+        }
         let regions = match &options.regions {
             Some(regions) => regions.clone(),
             None => {
@@ -157,6 +169,9 @@ impl Disk {
         handshake.listens_on(myself(options, options.store, address).address);
         if placement_role::bootstraps_alone(options) && !options.names_cluster {
             handshake.begins_alone();
+            if self.is_new {
+                handshake.record_first_address()?;
+            }
         }
         let named = options.join.iter().chain(options.peers.iter().map(|peer| &peer.address)).cloned().collect();
         let has_placement = options.placement.is_some() || !options.join.is_empty();
@@ -192,6 +207,11 @@ impl Disk {
             warn!(log, "no address is known for these stores; messages to them are dropped"; "stores" => ?unknown);
         }
     }
+}
+
+/// Whether the directory holds just the region with which `store` creates a cluster.
+fn has_first_region(engine: &RocksEngine, store: StoreId) -> Result<bool, NodeError> {
+    Ok(load_regions(engine)?.into_values().map(|record| record.region).eq([layout::whole_region(store, &[])]))
 }
 
 /// Checks that a store which joined a cluster, has no regions yet and is restarted without `--join` can find that

@@ -1,16 +1,20 @@
 //! Who this node is: what its directory keeps, what the flags say, and what the cluster says to that. All of it is
 //! decided before a new directory is given anything: a node that is refused has changed nothing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
 use nokv_engine::Engine;
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::errors;
 use nokv_proto::metapb::Store;
 use nokv_proto::pdpb::{
     AllocIdRequest, ErrorType, GetAllStoresRequest, PutStoreRequest, PutStoreResponse, ResponseHeader,
 };
 use nokv_raftstore::{StoreIdent, load_regions};
+use nokv_server::access::Access;
+use nokv_server::doctor::words::printable;
 use nokv_server::pd_client::{is_a_copy, runs_elsewhere};
 use nokv_server::placement::DIRECTORY_HEADER;
 use nokv_transport::{AddressBook, Seldom, StoreId};
@@ -19,6 +23,8 @@ use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
+use super::formation::{Formation, Founding};
+use super::interim::Interim;
 use super::{NodeError, NodeOptions, placement_role};
 
 /// The id of the first store of a cluster if none is given.
@@ -27,11 +33,18 @@ pub(super) const FIRST_STORE: StoreId = StoreId(1);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The pause before a cluster is asked again that cannot take a new store yet.
 const PAUSE: Duration = Duration::from_millis(500);
+/// What a node that waits tells its log and its clients.
+const WAITING: &str = "waiting to join the cluster; if it is a new one, run `nokv cluster init`";
+/// The same once it has found the cluster. The reason stays in the log: it may quote this text from another node.
+const FOUND: &str = "waiting to join the cluster, which exists but has not accepted this node; see the node's log";
 
 /// What a node goes by that finds out who it is.
 pub(super) struct Identifying<'a, D> {
     pub(super) options: &'a NodeOptions,
     pub(super) link: Option<&'a PlacementLink>,
+    pub(super) formation: &'a Arc<Formation>,
+    /// Answers on the ports meanwhile.
+    pub(super) interim: &'a Interim,
     /// Says how others should know the store.
     pub(super) describe: D,
     /// Where the other stores are; what is learnt is entered here.
@@ -54,10 +67,10 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
     /// # Errors
     /// [`NodeError::Joining`] if the cluster does not take this store.
     pub(super) async fn identify(&self, engine: &impl Engine) -> Result<StoreIdent, NodeError> {
-        match StoreIdent::load(engine)? {
-            Some(kept) => self.go_on(kept, engine).await,
-            None if self.options.join.is_empty() => self.begin().await,
-            None => self.join().await,
+        match (StoreIdent::load(engine)?, self.link) {
+            (Some(kept), _) => self.go_on(kept, engine).await,
+            (None, Some(link)) if !self.options.join.is_empty() => self.join(link).await,
+            (None, _) => self.begin().await,
         }
     }
 
@@ -79,7 +92,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         let leader = match link.leader().await {
             Ok(leader) => leader,
             Err(status) if status.code() == Code::FailedPrecondition => {
-                return self.find_another_cluster(ident, &status);
+                return self.find_another_cluster(ident, engine, &status);
             }
             Err(_) => return Ok(ident),
         };
@@ -93,11 +106,18 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         })
     }
 
-    /// Nodes of another cluster answer where its own should be. If it knows others of its own, it goes on with them.
-    fn find_another_cluster(&self, ident: StoreIdent, status: &Status) -> Result<StoreIdent, NodeError> {
+    /// Nodes of another cluster answer where its own should be. Their addresses may be stale, so it goes on, unless
+    /// it is a whole cluster that was told to join them.
+    fn find_another_cluster(
+        &self,
+        ident: StoreIdent,
+        engine: &impl Engine,
+        status: &Status,
+    ) -> Result<StoreIdent, NodeError> {
         let text = format!("the directory belongs to cluster {}: {}", ident.cluster, status.message());
         let knows_others = self.book.entries().iter().any(|(store, _)| *store != ident.store);
-        if !knows_others && !self.options.join.is_empty() {
+        let joins_others = !self.options.join.is_empty() && !self.formation.is_listed();
+        if !knows_others && joins_others && !load_regions(engine)?.is_empty() {
             return Err(NodeError::Joining(text));
         }
         warn!(self.log, "ignoring a node of another cluster at an address known for this cluster"; "why" => text);
@@ -106,11 +126,14 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
 
     /// A new directory of a store with which a cluster begins, alone or together with others that are named.
     async fn begin(&self) -> Result<StoreIdent, NodeError> {
-        let store = if self.options.store == StoreId(0) { FIRST_STORE } else { self.options.store };
-        let ident = StoreIdent::new(store, rand::random());
+        let ident = StoreIdent::new(self.first_store(), rand::random());
         if placement_role::bootstraps_alone(self.options) {
+            if self.formation.is_named() && !self.options.names_cluster {
+                let text = "--cluster-name requires --join on an empty directory; a single node lists its own address";
+                return Err(NodeError::Flags(text.to_owned()));
+            }
             // Nobody can take it for a node of another cluster, from its first word on.
-            return Ok(StoreIdent { cluster: rand::random::<u64>() >> 1 | 1, ..ident });
+            return Ok(StoreIdent { cluster: new_cluster_id(), ..ident });
         }
         let Some(link) = self.link else { return Ok(ident) };
         let Ok(leader) = link.leader().await else { return Ok(ident) };
@@ -123,17 +146,35 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         }
     }
 
-    /// A new directory of a store that joins a cluster. All nodes may be started at the same time, so it waits.
-    async fn join(&self) -> Result<StoreIdent, NodeError> {
+    /// A new directory with a join list. It waits until its cluster takes it, or until it is told to create that.
+    async fn join(&self, link: &PlacementLink) -> Result<StoreIdent, NodeError> {
+        if let Some(fault) = link.fault() {
+            return Err(NodeError::Joining(fault.to_string()));
+        }
+        if let Some(entry) = self.options.join.iter().find(|entry| entry.trim().contains(char::is_whitespace)) {
+            return Err(NodeError::Flags(format!("invalid --join {entry:?}: separate addresses by commas")));
+        }
+        // An interrupted init may have left one.
+        self.store_first_table(None)?;
+        self.interim.serve_also(self.formation.routes());
+        self.interim.waits_for(WAITING);
         let mut ident = StoreIdent::new(self.options.store, rand::random());
         let said = Seldom::default();
         loop {
-            match self.try_to_join(&mut ident).await {
+            let tried = self.try_to_join(link, &mut ident).await;
+            if let Some(Founding { cluster_id, access }) = self.formation.founding() {
+                // Before the identity, so that the cluster never exists without its users.
+                self.store_first_table(access.as_ref())?;
+                link.is_of_cluster(*cluster_id);
+                return Ok(StoreIdent { cluster: *cluster_id, store: self.first_store(), ..ident });
+            }
+            let state = if ident.cluster == 0 { WAITING } else { FOUND };
+            self.interim.waits_for(state);
+            match tried {
                 Ok(ident) => return Ok(ident),
                 Err(NotTaken::Refused(error)) => return Err(error),
                 Err(NotTaken::NotYet(why)) if said.is_due(&why) => {
-                    info!(self.log, "waiting to join the cluster; nothing has been changed yet";
-                          "join" => self.options.join.join(", "), "waits_for" => why);
+                    info!(self.log, "{state}"; "join" => self.options.join.join(", "), "waits_for" => printable(&why));
                 }
                 Err(NotTaken::NotYet(_)) => {}
             }
@@ -141,13 +182,26 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         }
     }
 
-    /// `ident` keeps the store's id once it is given one.
-    async fn try_to_join(&self, ident: &mut StoreIdent) -> Result<StoreIdent, NotTaken> {
-        let link = self.link.ok_or_else(|| NotTaken::NotYet("placement is not configured".to_owned()))?;
-        let leader = link.leader().await.map_err(|status| match status.code() {
-            Code::InvalidArgument => NotTaken::Refused(NodeError::Joining(status.message().to_owned())),
-            _ => NotTaken::NotYet(format!("a placement leader ({})", status.message())),
-        })?;
+    fn first_store(&self) -> StoreId {
+        if self.options.store == StoreId(0) { FIRST_STORE } else { self.options.store }
+    }
+
+    fn store_first_table(&self, table: Option<&AccessTable>) -> Result<(), NodeError> {
+        let workdir = &self.options.workdir;
+        Access::store_first_table(workdir, table)
+            .map_err(|error| NodeError::Workdir { path: workdir.display().to_string(), reason: error.to_string() })
+    }
+
+    /// `ident` keeps the store's id once it is given one, and the cluster that gave it.
+    async fn try_to_join(&self, link: &PlacementLink, ident: &mut StoreIdent) -> Result<StoreIdent, NotTaken> {
+        let member = self.formation.choose().await.map_err(NotTaken::NotYet)?;
+        if ident.cluster != member.cluster_id {
+            (ident.cluster, ident.store) = (member.cluster_id, self.options.store);
+        }
+        link.is_of_cluster(member.cluster_id);
+        link.learn(member.stores);
+        let no_leader = |status: Status| NotTaken::NotYet(format!("a placement leader ({})", status.message()));
+        let leader = link.leader().await.map_err(no_leader)?;
         if ident.store == StoreId(0) {
             ident.store = new_store(&leader).await.inspect_err(|_| link.lost(&leader))?;
         }
@@ -171,6 +225,11 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         learn_stores(leader, ident.store, self.book).await;
         Ok(StoreIdent { cluster: leader.cluster_id, ..ident })
     }
+}
+
+/// Never 0, and positive as a signed number.
+pub(super) fn new_cluster_id() -> u64 {
+    rand::random::<u64>() >> 1 | 1
 }
 
 fn not_yet(leader: &PlacementLeader, status: &Status) -> NotTaken {

@@ -21,9 +21,15 @@ pub(super) struct PlacementArgs {
     /// Do not host placement; in a cluster without it, regions are not moved or repaired and timestamps come from --tso
     #[arg(long, conflicts_with_all = ["placement", "initial_cluster"])]
     no_placement: bool,
-    /// Address of a node of the cluster to join; may be repeated
+    /// Advertised addresses of some nodes of the cluster, separated by commas; use the same list on all nodes. A new
+    /// directory waits until they have a cluster, which `nokv cluster init` creates
     #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["config", "peers", "initial_cluster"])]
+    #[arg(value_delimiter = ',')]
     join: Vec<String>,
+    /// Name of the cluster. A new directory joins only nodes that have the same name
+    #[arg(long, value_name = "NAME", value_parser = super::formation::parse_name)]
+    #[arg(help_heading = "Identity and addresses")]
+    pub(super) cluster_name: Option<String>,
     /// All stores of a new cluster, including this one; must be the same on each of them
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', conflicts_with = "config")]
     initial_cluster: Vec<PeerFlag>,

@@ -10,6 +10,7 @@ use nokv_client::{NetworkOracle, PlacementLink, PlacementOracle, TimestampOracle
 use nokv_engine::RocksEngine;
 use nokv_proto::metapb::{Region, Store, StoreLabel};
 use nokv_raftstore::StoreIdent;
+use nokv_server::access::Access;
 use nokv_server::pd_client::{PlacementIds, ShutdownNotice};
 use nokv_server::placement::{HOSTS_LABEL, Placement, PlacementOptions};
 use nokv_server::region_ids::RegionIds;
@@ -103,7 +104,16 @@ impl PlacementRole {
         };
         let store = myself(options, options.store, address);
         let ways = (book.clone(), link.clone());
-        PlacementHost::open(&options.workdir, store, placement, ways, log, &raft_log(log)).map(Some)
+        let host = PlacementHost::open(&options.workdir, store, placement, ways, log, &raft_log(log))?;
+        // Before a cluster exists, only `nokv cluster init --root-user` leaves a table.
+        let table = Access::stored_table(&options.workdir).map_err(|error| NodeError::Workdir {
+            path: options.workdir.display().to_string(),
+            reason: error.to_string(),
+        })?;
+        if let Some(table) = table.filter(|table| table.enabled && table.revision == 1) {
+            host.placement.begin_with_access(table);
+        }
+        Ok(Some(host))
     }
 
     /// Placement, if this node hosts it.

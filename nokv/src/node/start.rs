@@ -336,6 +336,7 @@ impl Startup {
 
         // Only what looks after the machine or observes; tasks that act on the cluster belong to the assembly.
         tasks.spawn(watcher.run());
+        tasks.spawn(member.formation.clone().keep_checking_list());
         tasks.spawn(member.formation.keep_calling_founder());
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(parts.dashboard.clone().record());

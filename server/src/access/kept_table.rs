@@ -47,6 +47,18 @@ pub(super) fn write(path: &Path, table: &AccessTable) -> io::Result<()> {
     write_one(&path.with_extension(COPY), table)
 }
 
+/// Removes both copies, durably.
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    for copy in [path, &path.with_extension(COPY)] {
+        match fs::remove_file(copy) {
+            Ok(()) => path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())?,
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
 fn write_one(path: &Path, table: &AccessTable) -> io::Result<()> {
     let next = path.with_extension("next");
     // Not for everybody's eyes: it says who may do what.

@@ -143,6 +143,13 @@ impl Access {
         Ok(kept_table::read(&workdir.join(TABLE_FILE))?.and_then(Result::ok))
     }
 
+    /// Sets or removes the table of a directory that has no identity yet.
+    #[doc(hidden)]
+    pub fn store_first_table(workdir: &Path, table: Option<&AccessTable>) -> io::Result<()> {
+        let path = workdir.join(TABLE_FILE);
+        table.map_or_else(|| kept_table::remove(&path), |table| kept_table::write(&path, table))
+    }
+
     /// Takes a table over, and keeps it in the directory.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ impl<E: Engine> Doorkeeper for StoreHandshake<E> {
             process_id: self.shared.process,
             to_store_id: to.0,
             to_directory_id: known.unwrap_or(0),
+            to_address: self.shared.book.get(to).as_deref().unwrap_or_default().to_owned(),
             address: self.address(),
             release: RELEASE.to_owned(),
             recovery_number: self.fence().number(),
@@ -114,8 +115,13 @@ impl<E: Engine> StoreHandshake<E> {
     /// yet, then it was emptied: it would answer that nothing is there, and must not.
     fn is_looked_for(&self, caller: &Hello) -> Result<(), StoreError> {
         let me = self.ident();
-        if !self.began_alone() || me.is_known || self.holds_something()? {
+        // The name of another node may still resolve to this one.
+        let means_another = !caller.to_address.is_empty() && caller.to_address != self.address();
+        if !self.began_alone() || means_another {
             return Ok(());
+        }
+        if me.is_known || self.holds_something()? {
+            return self.suspect_second_cluster(caller);
         }
         ident::note(&self.shared.engine, me.store, caller.cluster_id)?;
         self.end_part(PartEnded::Mistaken(emptied(caller.cluster_id, &caller.address)));
@@ -213,6 +219,25 @@ mod tests {
         ClusterVersion::default().raise(&two.shared.engine, Version::CURRENT).unwrap();
         refused(two.admit(&old), "NoKV 0.2 is older than cluster version");
         sends(&one, &two, 2).unwrap();
+    }
+
+    #[test]
+    fn a_second_cluster_is_reported_only_where_it_took_the_place_of_the_callers_store() {
+        let is_reported = |created_at: &str, dialled: &str, store: u64| {
+            let (member, used) = (node(2, 22, 7), node(1, 11, 8));
+            used.begins_alone();
+            used.note_known().unwrap();
+            used.listens_on(created_at.to_owned());
+            used.record_first_address().unwrap();
+            used.listens_on("a:1".to_owned());
+            member.shared.book.set(StoreId(store), dialled).unwrap();
+            refused(sends(&member, &used, store), "of cluster 8");
+            used.second_cluster().is_some()
+        };
+        assert!(is_reported("a:1", "a:1", 1));
+        assert!(!is_reported("b:1", "a:1", 1), "it has moved to a freed address");
+        assert!(!is_reported("a:1", "b:1", 1), "the caller's name is stale");
+        assert!(!is_reported("a:1", "a:1", 3), "the caller looks for another store");
     }
 
     #[tokio::test]

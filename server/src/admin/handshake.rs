@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_engine::{Engine, WriteBatch};
-use nokv_proto::nokvpb::{HandshakeRequest, HandshakeResponse, StoreAddress};
+use nokv_proto::nokvpb::{HandshakeRequest, HandshakeResponse, Problem, StoreAddress};
 use nokv_raftstore::{StoreError, StoreId, StoreIdent, ident};
 use nokv_transport::AddressBook;
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ pub struct StoreHandshake<E: Engine> {
 pub(super) struct Shared<E: Engine> {
     pub(super) engine: E,
     ident: Mutex<StoreIdent>,
-    book: AddressBook,
+    pub(super) book: AddressBook,
     /// Stores that answered last time where the book has them.
     reached: Mutex<BTreeSet<StoreId>>,
     /// Where others are said to be. Nobody is sent anything there before he was reached.
@@ -36,6 +36,8 @@ pub(super) struct Shared<E: Engine> {
     address: Mutex<String>,
     /// This node began a cluster of its own, and nobody has said that it should be a new one.
     began_alone: AtomicBool,
+    /// Why this node's cluster is not the one that it should belong to.
+    pub(super) second_cluster: Mutex<Option<Problem>>,
     /// Drawn for each life of this process.
     pub(super) process: u64,
     /// Why this store takes part no more.
@@ -73,6 +75,7 @@ impl<E: Engine> StoreHandshake<E> {
                 claims: Mutex::default(),
                 address: Mutex::default(),
                 began_alone: AtomicBool::new(false),
+                second_cluster: Mutex::default(),
                 process: rand::random(),
                 end: watch::Sender::new(None),
                 doubt: Notify::new(),
@@ -280,10 +283,29 @@ impl<E: Engine> StoreHandshake<E> {
         known.chain(self.shared.claims.lock().values().map(|address| Arc::from(address.as_str()))).collect()
     }
 
+    /// Whether the store that gave `answer` at `address` may be recorded there. A name that it does not advertise may
+    /// be another node's and stale, or stand for several nodes.
+    #[doc(hidden)]
+    pub fn is_home(&self, answer: &HandshakeResponse, address: &str) -> bool {
+        let advertised = answer.stores.iter().find(|it| it.store_id == answer.store_id);
+        advertised.is_none_or(|it| it.address == address)
+            || address.parse::<std::net::SocketAddr>().is_ok()
+            || self.shared.book.get(StoreId(answer.store_id)).as_deref() == Some(address)
+    }
+
+    /// Whether `address` is that of another store than `me`.
+    pub(crate) fn is_anothers(&self, address: &str, me: StoreId) -> bool {
+        address != self.address() && self.shared.book.entries().iter().any(|(id, at)| *id != me && **at == *address)
+    }
+
+    /// The addresses of the stores that were reached, and this store's own.
     fn whereabouts(&self) -> Vec<StoreAddress> {
+        let own = StoreAddress { store_id: self.ident().store.0, address: self.address() };
+        let own = (!own.address.is_empty()).then_some(own);
         let reached = self.shared.reached.lock();
         let known = self.shared.book.entries().into_iter().filter(|(store, _)| reached.contains(store));
-        known.map(|(store, address)| StoreAddress { store_id: store.0, address: address.to_string() }).collect()
+        let known = known.map(|(store, address)| StoreAddress { store_id: store.0, address: address.to_string() });
+        known.chain(own).collect()
     }
 
     /// Notes where a store is said to be. Whether that is news.
@@ -331,6 +353,16 @@ mod tests {
     fn hello(directory_id: u64, succeeds_directory_id: u64) -> HandshakeRequest {
         let address = "two:1".to_owned();
         HandshakeRequest { store_id: 2, directory_id, succeeds_directory_id, address, cluster_id: 0 }
+    }
+
+    #[test]
+    fn a_store_is_not_recorded_under_the_stale_name_of_another() {
+        let (asking, asked) = (store_one(), store_one());
+        asked.listens_on("one:1".to_owned());
+        let answer = asked.answer(&hello(21, 0)).unwrap();
+        asking.shared.book.set(StoreId(1), "configured:1").unwrap();
+        let is_home = ["one:1", "configured:1", "127.0.0.1:1", "three:1"].map(|at| asking.is_home(&answer, at));
+        assert_eq!(is_home, [true, true, true, false]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `handshake.rs` | which directory each store has |
 //! | `shake_hands.rs` | the question and the answer, over the network |
 //! | `belonging.rs` | who may send raft messages here |
+//! | `second_cluster.rs` | an emptied first node that has become a cluster of its own |
 //! | `upgrade.rs` | a store's part in finishing an upgrade |
 //! | `error.rs` | why it was not done |
 //!
@@ -20,6 +21,7 @@ mod error;
 mod handshake;
 mod members;
 mod merge;
+mod second_cluster;
 mod shake_hands;
 mod split;
 mod upgrade;

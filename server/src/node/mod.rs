@@ -73,6 +73,7 @@ impl<E: Engine> Assembly<E> {
             let keeper = Arc::new(AgreedSafePoint::new(link.clone()));
             base.executor = base.executor.with_safe_point_keeper(keeper).with_deadlock_detector(detector);
         }
+        base.placement.iter().for_each(|placement| placement.report_problems_of(&base.handshake));
         let Foundation { executor, backup, log, .. } = &base;
         let host = base.placement.clone().zip(base.client.clone());
         let backups = BackupService::hosted(executor.clone(), host.clone(), backup.clone(), log.clone());

@@ -9,6 +9,7 @@ use nokv_client::{Client, PlacementLink};
 use nokv_engine::Engine;
 use nokv_placement::clock::ClockReading;
 use nokv_placement::state::{Command, Reply, Settings, State};
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch, Store};
 use nokv_raftstore::{PLACEMENT_REGION, Raftstore, RegionExt as _, RequestContext, Role, StoreError};
 use nokv_transport::{AddressBook, StoreId};
@@ -26,6 +27,7 @@ use super::leader::leader_state::LeaderState;
 use super::leader::pushes::Pushes;
 use super::machine::Machine;
 use super::metrics::TimestampMetrics;
+use crate::admin::StoreHandshake;
 use crate::jobs::JobHost;
 use crate::stall_watch::StallWatch;
 
@@ -109,6 +111,10 @@ pub(super) struct Inner<E: Engine> {
     pub(super) has_one_release: AtomicBool,
     /// Set by the gRPC server when it shuts down.
     pub(super) stopping: tokio::sync::watch::Sender<bool>,
+    /// This node's identity, once the node is assembled.
+    pub(super) handshake: OnceLock<StoreHandshake<E>>,
+    /// See [`Placement::begin_with_access`].
+    pub(super) first_access: OnceLock<AccessTable>,
     first_store: OnceLock<Store>,
     cluster_id: AtomicU64,
     started: ClockReading,
@@ -180,6 +186,8 @@ impl<E: Engine> Placement<E> {
             machine,
             stopping: Default::default(),
             has_one_release: AtomicBool::new(false),
+            handshake: OnceLock::new(),
+            first_access: OnceLock::new(),
             first_store: OnceLock::new(),
             cluster_id: AtomicU64::new(0),
             started,
@@ -192,6 +200,17 @@ impl<E: Engine> Placement<E> {
     #[doc(hidden)]
     pub fn begin_with(&self, store: Store) {
         self.inner.first_store.get_or_init(|| store);
+    }
+
+    /// Has a new cluster begin with these users, in the batch that creates it. An existing cluster ignores them.
+    #[doc(hidden)]
+    pub fn begin_with_access(&self, table: AccessTable) {
+        self.inner.first_access.get_or_init(|| table);
+    }
+
+    /// Adds what this node's handshakes find to the cluster's problems.
+    pub(crate) fn report_problems_of(&self, handshake: &StoreHandshake<E>) {
+        self.inner.handshake.get_or_init(|| handshake.clone());
     }
 
     /// The store with which a new cluster begins.

@@ -8,6 +8,7 @@ use nokv_server::doctor::words::{counted, printable};
 use serde_json::{Value, json};
 
 use super::events_command::{self, EventsArgs};
+use super::init_command::{self, InitArgs};
 use super::placement_calls::{operator_json, operator_line};
 use super::settings_command::{self, SetArgs};
 use super::store_command::{store_json, store_table};
@@ -28,6 +29,10 @@ pub(crate) struct ClusterCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// Create a cluster from nodes that wait with the same --join list; safe to repeat
+    ///
+    /// Returns when the data has its replicas. With TLS, creating a cluster requires a node certificate.
+    Init(InitArgs),
     /// Show stores, regions, running operators and problems; exit code 1 if there is a problem
     Status(ClusterArgs),
     /// List the cluster's settings, with the time and the user of their last change
@@ -45,6 +50,7 @@ impl ClusterCommandArgs {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
             ClusterCommand::Status(args) | ClusterCommand::Settings(args) => args.output.json,
+            ClusterCommand::Init(args) => args.output.json,
             ClusterCommand::Set(args) => args.cluster.output.json,
             ClusterCommand::Events(args) => args.cluster.output.json,
             ClusterCommand::Upgrade(command) => command.cluster().output.json,
@@ -55,6 +61,7 @@ impl ClusterCommandArgs {
 pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
     let args = match &args.command {
         ClusterCommand::Status(args) => args,
+        ClusterCommand::Init(args) => return block_on(init_command::run(args))?,
         ClusterCommand::Settings(args) => return block_on(settings_command::list(args))?,
         ClusterCommand::Set(args) => return block_on(settings_command::set(args))?,
         ClusterCommand::Events(args) => return block_on(events_command::run(args))?,

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use super::can_stop::{self, CanStopArgs};
 use super::placement_calls::{mib, said};
 use super::settings_command::{self, StoreSetArgs};
+use super::store_name::StoreName;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -61,9 +62,8 @@ pub(crate) struct ListArgs {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OneArgs {
-    /// Store id
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    store: u64,
+    /// Store id, or the advertised HOST:PORT of its node
+    store: StoreName,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &StoreCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
         StoreCommand::List(args) => block_on(list(args))?,
         StoreCommand::Show(args) => block_on(show(args))?,
-        StoreCommand::Settings(args) => block_on(settings_command::list_of_store(args.store, &args.cluster))?,
+        StoreCommand::Settings(args) => block_on(settings_command::list_of_store(&args.store, &args.cluster))?,
         StoreCommand::Set(args) => block_on(settings_command::set_of_store(args))?,
         StoreCommand::CanStop(args) => block_on(can_stop::run(args))?,
         StoreCommand::Remove(args) => block_on(remove(args))?,
@@ -113,8 +113,9 @@ async fn list(args: &ListArgs) -> Result<Answer, Failure> {
 }
 
 async fn show(args: &OneArgs) -> Result<Answer, Failure> {
+    let id = args.store.id(&args.cluster).await?;
     let view = args.cluster.placement()?.view(0).await?;
-    let store = find(&view.stores, args.store)?;
+    let store = find(&view.stores, id)?;
     if args.cluster.output.json {
         return Ok(Answer::json(&store_json(store)));
     }
@@ -128,8 +129,8 @@ async fn show(args: &OneArgs) -> Result<Answer, Failure> {
         mib(store.cost)
     ));
     let is_here = |operator: &&OperatorView| match operator.store_ids.as_slice() {
-        [] => operator.steps.iter().any(|step| released::step_names_store(step, args.store)),
-        stores => stores.contains(&args.store),
+        [] => operator.steps.iter().any(|step| released::step_names_store(step, id)),
+        stores => stores.contains(&id),
     };
     let here = view.operators.iter().filter(is_here).count();
     text.push_str(&format!("operators moving to or from this store: {here}\n"));
@@ -137,18 +138,17 @@ async fn show(args: &OneArgs) -> Result<Answer, Failure> {
 }
 
 async fn remove(args: &RemoveArgs) -> Result<Answer, Failure> {
-    let (store, json) = (args.one.store, args.one.cluster.output.json);
+    let (store, json) = (args.one.store.id(&args.one.cluster).await?, args.one.cluster.output.json);
     let placement = args.one.cluster.placement()?;
     placement.change_store(store, false).await?;
     if args.wait {
-        return until_removed(&args.one).await;
+        return until_removed(store, &args.one).await;
     }
     let value = json!({ "store_id": store, "state": "leaving" });
     Ok(said(json, format!("removing store {store}; follow the progress with `nokv store show {store}`"), &value))
 }
 
-async fn until_removed(args: &OneArgs) -> Result<Answer, Failure> {
-    let store = args.store;
+async fn until_removed(store: u64, args: &OneArgs) -> Result<Answer, Failure> {
     let (mut last, mut stuck) = (None, 0);
     loop {
         let view = args.cluster.placement()?.view(0).await?;
@@ -204,9 +204,10 @@ fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
 }
 
 async fn cancel_remove(args: &OneArgs) -> Result<Answer, Failure> {
-    args.cluster.placement()?.change_store(args.store, true).await?;
-    let value = json!({ "store_id": args.store, "state": "up" });
-    Ok(said(args.cluster.output.json, format!("removal of store {} cancelled", args.store), &value))
+    let store = args.store.id(&args.cluster).await?;
+    args.cluster.placement()?.change_store(store, true).await?;
+    let value = json!({ "store_id": store, "state": "up" });
+    Ok(said(args.cluster.output.json, format!("removal of store {store} cancelled"), &value))
 }
 
 fn find(stores: &[StoreView], id: u64) -> Result<&StoreView, Failure> {

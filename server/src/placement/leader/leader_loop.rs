@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nokv_access::Caller;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
 use nokv_placement::schedule::NextStep;
 use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
+use nokv_proto::accesspb::AccessChange;
+use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use parking_lot::Mutex;
@@ -290,7 +293,12 @@ impl<E: Engine> LeaderLoop<E> {
         // Leaders report their regions one after the other, and the first of them may be given a new peer at once.
         let taken = u32::try_from(inner.options.highest_id).unwrap_or(IDS_MAX).min(IDS_MAX);
         let ids = (taken > 0).then_some(Command::AllocateIds { count: taken });
-        for command in begin.into_iter().chain(ids) {
+        let access = inner.first_access.get().map(|it| [Change::PutAll(it.clone()), Change::Enable(it.enabled)]);
+        let access = access.into_iter().flatten().map(|change| Command::ChangeAccess {
+            change: AccessChange { revision: None, change: Some(change) },
+            caller: Caller::Node,
+        });
+        for command in begin.into_iter().chain(ids).chain(access) {
             if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
                 warn!(inner.log, "failed to initialize the cluster with the given configuration"; "why" => %refusal);
             }

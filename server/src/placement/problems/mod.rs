@@ -88,6 +88,7 @@ impl<E: Engine> Placement<E> {
                 problems.extend(regions::problems(leader, &health, &counts, now_ms).into_iter().chain(of_members));
             }
             problems.extend(recovery_problem(state).into_iter().chain(replacement_problem(state)));
+            problems.extend(self.inner.handshake.get().and_then(|handshake| handshake.second_cluster()));
             problems.extend(state.job_problems(present_ms));
             if !failpoint::is_on(HIDE_INCOMPLETE_STANDBY) {
                 let (record, is_held) = (state.replication(), state.replication_hold(present_ms).is_some());

@@ -53,6 +53,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
             "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
             _ => None,
         },
+        "nokvpb.Formation" => formation(method),
         "nokvpb.Jobs" => jobs(method),
         "nokvpb.Statistics" => (method == "GetStoreStatistics").then_some(MONITOR),
         "nokvpb.Restore" => match method {
@@ -62,6 +63,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         },
         "nokvpb.Replication" => replication(method),
         "nokvpb.MetadataCopy" => matches!(method, "ReadMetadata" | "ApplyMetadata").then_some(ADMIN),
+        "nokvpb.Names" => names(method),
         "nokvpb.Grants" => (method == "IsIdGranted").then_some(Needs::User),
         "nokvpb.Standby" => (method == "Step").then_some(ADMIN),
         "nokvpb.Recovery" => matches!(method, "ListReplicas" | "ExecuteStep" | "GetNewestCommit").then_some(ADMIN),
@@ -92,6 +94,14 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
 /// Whether only nodes may make the call at `path`, whether or not permissions count.
 pub(in crate::service) fn is_of_nodes(path: &str) -> bool {
     needs_of(path) == Some(Needs::Node)
+}
+
+fn names(method: &str) -> Option<Needs> {
+    match method {
+        "GetNames" => Some(MONITOR),
+        "FindSpace" => Some(ADMIN),
+        _ => None,
+    }
 }
 
 fn tikv(method: &str) -> Option<Needs> {
@@ -244,6 +254,14 @@ fn backup(method: &str) -> Option<Needs> {
         "ExportRange" => Needs::Node,
         _ => return None,
     })
+}
+
+fn formation(method: &str) -> Option<Needs> {
+    match method {
+        "Describe" => Some(Needs::User),
+        "Init" => Some(Needs::Node),
+        _ => None,
+    }
 }
 
 fn jobs(method: &str) -> Option<Needs> {

@@ -13,9 +13,9 @@ use crate::{Action, Grant, KeyRange, KeySpace};
 pub enum Right {
     /// See everything except values.
     Monitor,
-    /// Regions, stores, backups, safe points.
+    /// Regions, stores, safe points.
     Operate,
-    /// Users and settings.
+    /// Users, settings and backups.
     Admin,
 }
 

@@ -113,7 +113,7 @@ macro_rules! words {
                 }
             }
 
-            fn of(wire: $wire) -> Option<Self> {
+            pub(crate) fn of(wire: $wire) -> Option<Self> {
                 [$(Self::$word),*].into_iter().find(|word| word.to_wire() == wire)
             }
         }
@@ -125,7 +125,7 @@ words! {
     RightText {
         Monitor = Right::Monitor, "monitor", "View everything except values";
         Operate = Right::Operate, "operate", "Also change regions, stores and safe points";
-        Admin = Right::Admin, "admin", "Also change users and settings"
+        Admin = Right::Admin, "admin", "Also change users and settings, and manage backups"
     }: Right
 }
 words! {

@@ -35,7 +35,7 @@ pub(super) fn status(error: KvError) -> Status {
             Error::Refused { .. } | Error::Undetermined { .. } | Error::Protocol(_) => Code::Internal,
         },
     };
-    let mut status = Status::new(code, error.to_string());
+    let mut status = Status::new(code, error.detail());
     if let Some(code) = error.code() {
         status.metadata_mut().insert(METADATA_KEY, MetadataValue::from_static(code.name()));
     }

@@ -101,7 +101,7 @@ impl From<KvError> for Problem {
             KvError::Client(error) => of_client(error),
         };
         let may_be_written = error.may_be_written();
-        Self { may_be_written, code: error.code(), ..Self::new(status, kind, error.to_string()) }
+        Self { may_be_written, code: error.code(), ..Self::new(status, kind, error.detail()) }
     }
 }
 

@@ -111,6 +111,16 @@ impl KvError {
         self.code().is_none_or(ErrorCode::is_permanent)
     }
 
+    /// The text for the caller.
+    pub(crate) fn detail(&self) -> String {
+        match self.code() {
+            Some(ErrorCode::PermissionDenied) => {
+                format!("{self}; keys are granted by `nokv role grant` with --prefix KEY or --bucket ACCOUNT/BUCKET")
+            }
+            _ => self.to_string(),
+        }
+    }
+
     /// The text for a job's record.
     pub(crate) fn without_keys(&self) -> String {
         match self {

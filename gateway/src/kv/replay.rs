@@ -66,9 +66,14 @@ pub(super) async fn find(client: &Client, once: &Once, now: Timestamp) -> Result
     let key = Replay::key(once.account, &once.key);
     let found = client.get_with_version_at(&key, now).await.map_err(|error| match error.refusal() {
         // The caller knows nothing of records.
-        Some(Refusal::NotPermitted { reason }) if once.account == AccountId::NONE => {
-            let text = "an idempotency key for plain keys requires permission to write all keys: use a bucket, or \
-                        omit the idempotency key";
+        Some(Refusal::NotPermitted { reason }) => {
+            let text = if once.account == AccountId::NONE {
+                "an idempotency key for plain keys requires permission to write all keys: use a bucket, or omit the \
+                 idempotency key"
+            } else {
+                "an idempotency key requires permission for the bucket's whole account: use the account's role, or \
+                 omit the idempotency key"
+            };
             Refusal::NotPermitted { reason: errors::context(text, &reason) }.into()
         }
         _ => error,

@@ -11,6 +11,10 @@ use super::moment::date_of;
 /// Advice for a plaintext connection to a port that requires TLS.
 pub(super) const USE_TLS: &str = "the cluster requires TLS; specify its certificates with --certs-dir DIR";
 
+/// Advice for addresses of different clusters.
+pub(super) const ONE_CLUSTER: &str = "nothing was changed; specify addresses of one cluster; if a node has lost its \
+                                      disk and created a new cluster, start it with an empty directory and --join";
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let (exit, reason, advice) = match &error {
@@ -48,9 +52,9 @@ impl From<Error> for Failure {
             Error::Refused { .. } if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => (
                 Exit::Error,
                 "refused",
-                "ask an administrator to grant the permission (`nokv role grant`), or check your identity \
-                 (--certs-dir, --user, --token-file); a scan needs permission for its whole range, so give it an end \
-                 key or --prefix",
+                "ask an administrator to run `nokv role grant ROLE PERMISSION` with --prefix KEY, --space NAME or \
+                 --bucket ACCOUNT/BUCKET, or check your identity (--certs-dir, --user, --token-file); a scan needs \
+                 permission for its whole range, so give it an end key or --prefix",
             ),
             Error::Refused { .. } => (
                 Exit::Error,
@@ -71,6 +75,7 @@ fn specific_advice(error: &Error) -> Option<&'static str> {
     }
     match error.code() {
         ErrorCode::DiskFull => Some("delete data or add disk space; `nokv cluster status` lists the full stores"),
+        ErrorCode::ClusterMismatch => Some(ONE_CLUSTER),
         ErrorCode::ReadOnly => Some("`nokv cluster status` shows the role of a cluster"),
         ErrorCode::TimestampInFuture => Some("specify a time in the past"),
         ErrorCode::Unauthenticated | ErrorCode::CertificateRejected => {

@@ -66,6 +66,29 @@ fn each_side_has_its_own_certificates_and_rights() {
 }
 
 #[test]
+fn a_grant_by_name_survives_a_failover_and_the_standbys_own_does_not() {
+    let (east, west) = (Secured::start(), Secured::start());
+    for command in ["space create first", "space create second", "put --space second k v", "role create reader"] {
+        east.change(command);
+    }
+    for command in ["role grant reader read --space second", "user grant bob reader", "user revoke bob copy"] {
+        east.change(command);
+    }
+    for command in ["space create own", "role create local", "role grant local read --space own"] {
+        west.change(command);
+    }
+    let (address, directory) = (&west.cluster.node.address, west.certificates.directory());
+    let id = &json(&west.command("ann", "cluster status"))["cluster_id"];
+    let peer = format!("--peer-addr {address} --peer-certs-dir {directory} --peer-user ann --confirm-cluster {id}");
+    spawn(&east.command("ann", &format!("replication start --overwrite {peer}"))).prints("streaming:");
+    drop(east);
+    west.change("replication promote --accept-loss");
+    assert_eq!(does(&west.command("bob", "get --space second k")), "v\n");
+    refuses(&west.command("bob", "get --space first k"), "permission denied");
+    assert!(!west.change("role list").contains("local"));
+}
+
+#[test]
 fn an_id_that_has_a_grant_is_not_given_out() {
     let site = Secured::start();
     site.change("role create lost");

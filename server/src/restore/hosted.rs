@@ -104,6 +104,7 @@ impl<E: Engine> Hosted<E> {
         let is_whole = source.scope() == Scope::Cluster;
         self.check_users(plan.metadata(), is_whole && !source.skip_users, caller).await?;
         if is_whole {
+            self.check_named_grants(plan, !source.skip_users).await?;
             for keyspace in &plan.metadata().keyspaces {
                 if !self.placement.read_state(|state| state.may_restore_keyspace(keyspace))? {
                     let (name, id) = (&keyspace.name, keyspace.id());

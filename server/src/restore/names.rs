@@ -13,6 +13,7 @@ use nokv_spaces::{AccountId, Damage, Directory, Kind, RESERVED, Space, SpaceOpti
 use super::hosted::Hosted;
 use super::mapping::{keyspace_prefix, of_prefix};
 use super::{Plan, RestoreError, Result, refused};
+use crate::names::NamedGrant;
 
 /// The gateway's limit for names of accounts and buckets.
 const BUCKET_NAME_BYTES_MAX: usize = 63;
@@ -73,6 +74,30 @@ impl<E: Engine> Hosted<E> {
                 self.space((Directory::SPACES, &record), Directory::SPACES, new).await
             }
         }
+    }
+
+    /// A whole restore brings its own ids. So the roles that it keeps may only name spaces that have the same id in it.
+    pub(super) async fn check_named_grants(&self, plan: &Plan, with_users: bool) -> Result<()> {
+        let restored = plan.metadata().access.as_ref().filter(|table| with_users && table.revision != 0);
+        let mut kept = self.placement.read_state(|state| state.access().roles.clone())?;
+        kept.retain(|own| restored.is_none_or(|table| table.roles.iter().all(|role| role.name != own.name)));
+        for role in kept {
+            for (_, NamedGrant { target, space, .. }) in Vec::from_iter(NamedGrant::among(&role.grants)) {
+                let directory = Directory::of(space.account, Kind::Space);
+                let is_same_account = space.account == AccountId::NONE
+                    || part(plan.get(&Directory::ACCOUNTS.key(&target.account)).await?)? == Some(directory);
+                let record = plan.get(&target.key_in(space.account)).await?;
+                let found = record.map(|record| directory.space_with_options(&record)).transpose()?;
+                if !is_same_account || found.is_none_or(|(found, _)| found != space) {
+                    return refused(format!(
+                        "role {:?} has a grant on {target}, whose id may belong to another space in the backup; revoke \
+                         it with `nokv role revoke`, and grant it again after the restore",
+                        role.name
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn keyspace(&self, plan: &Plan, old: &str, new: &str) -> Result<Destination> {

@@ -1,17 +1,20 @@
 //! `nokv auth enable|disable|status|check|export`: whether permissions count, on which nodes, and what they come to for
 //! one user and some keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use nokv_access::{Action, KeySpace, Rights};
+use nokv_proto::accesspb::Operation;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::nokvpb::AccessFollower;
+use nokv_server::names::Target;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
 use super::access_calls::{role, rules, token, user};
+use super::by_name::{check_import, parse_bucket, parse_space};
 use crate::auth_text::{GrantText, TableText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
@@ -65,12 +68,20 @@ struct CheckArgs {
     #[arg(value_enum)]
     action: ActionArg,
     /// Key to check, or the start of a range
-    key: KeyText,
+    #[arg(required_unless_present_any = ["space", "bucket"])]
+    key: Option<KeyText>,
     /// End of the range (exclusive); - for no upper bound
     end: Option<KeyText>,
     /// Check raw keys instead of transactional keys
     #[arg(long)]
     raw: bool,
+    /// Check all entries of this space instead of a key
+    #[arg(long, value_name = "NAME", value_parser = parse_space, conflicts_with_all = ["key", "raw"])]
+    space: Option<Target>,
+    /// Check all entries of this bucket instead of a key
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket,
+          conflicts_with_all = ["key", "raw", "space"])]
+    bucket: Option<Target>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -121,6 +132,7 @@ pub(crate) fn run(args: &AuthCommandArgs) -> Result<Answer, Failure> {
 
 async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     let new = auth_file::read_part(&args.file).map_err(Failure::usage)?;
+    check_import(&args.cluster, &new.roles).await?;
     if args.consent.shows_preview() {
         let placement = args.cluster.placement()?;
         let old = placement.check_access_change(Change::PutAll(new.clone())).await?;
@@ -211,14 +223,23 @@ async fn check(args: &CheckArgs) -> Result<Answer, Failure> {
     let table = args.cluster.placement()?.access_table().await?;
     let rights = rules(&table)?.user(&args.user);
     let rights = rights.ok_or_else(|| Failure::not_found(format!("user {:?}", args.user)))?;
-    let action = match args.action {
-        ActionArg::Read => Action::Read,
-        ActionArg::Write => Action::Write,
+    let (action, operation) = match args.action {
+        ActionArg::Read => (Action::Read, Operation::Read),
+        ActionArg::Write => (Action::Write, Operation::Write),
     };
     let space = if args.raw { KeySpace::Raw } else { KeySpace::Txn };
-    let reasons = match &args.end {
-        None => deciding(&rights, action, space, &definite(&args.key)?, None),
-        Some(end) => deciding(&rights, action, space, args.key.as_bytes(), Some(end.as_bytes())),
+    let (key, target) = (args.key.clone().unwrap_or_default(), args.space.as_ref().or(args.bucket.as_ref()));
+    let reasons = match (target, &args.end) {
+        (Some(target), _) => {
+            let needed = args.cluster.grant_on(target.clone(), operation).await?.ranges().into_iter().map(|it| {
+                let action = if it.operation() == operation { action } else { Action::Read };
+                deciding(&rights, action, space, &it.start, Some(&it.end))
+            });
+            // The grants on the entries are the ones to show.
+            needed.reduce(|entries, other| entries.and_then(|grants| other.and(Ok(grants)))).unwrap_or(Err(Vec::new()))
+        }
+        (None, None) => deciding(&rights, action, space, &definite(&key)?, None),
+        (None, Some(end)) => deciding(&rights, action, space, key.as_bytes(), Some(end.as_bytes())),
     };
     let (allowed, grants) = match &reasons {
         Ok(grants) => (true, grants),
@@ -231,9 +252,14 @@ async fn check(args: &CheckArgs) -> Result<Answer, Failure> {
         let value = json!({ "allowed": allowed, "grants": grants, "denied_at": denied_at, "enabled": table.enabled });
         return Ok(Answer::json(&value).with_exit(exit));
     }
-    let text = match denied_at {
-        Some(key) => format!("denied: no role of {} allows it at key {key}\n", args.user),
-        None => {
+    let text = match (denied_at, target) {
+        (Some(_), Some(target)) => format!("denied: no role of {} allows it in {target}\n", args.user),
+        (None, Some(target)) => {
+            let roles: BTreeSet<_> = grants.iter().map(|(role, _)| role).collect();
+            roles.iter().map(|role| format!("allowed by role {role}: {target}\n")).collect()
+        }
+        (Some(key), None) => format!("denied: no role of {} allows it at key {key}\n", args.user),
+        (None, None) => {
             let line = |(role, grant): &(String, GrantText)| format!("allowed by role {role}: {}\n", grant.line());
             grants.iter().map(line).collect()
         }

@@ -1,25 +1,32 @@
 //! `nokv role create|grant|revoke|list|drop`: what users may do, under a name.
 //! A role has grants for ranges of keys, and a right over the cluster as a whole.
 
+use std::slice::from_ref;
+
 use clap::{Args, Subcommand, ValueEnum};
 use nokv_access::{KeyRange, ROOT};
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{Grant, KeySpaces, Operation, Right, Role};
+use nokv_server::names::{NamedGrant, Target};
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
 use super::access_calls::role;
-use crate::auth_text::{RoleText, SpaceText};
+use super::by_name::{granted_spaces, is_dropped, parse_bucket, parse_space, replace, role_json};
+use crate::auth_text::{GrantText, RoleText, SpaceText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
+use crate::key_view::Names;
 
 /// For the end of `nokv role --help`.
 const EXAMPLES: &str = "\
   nokv role create app
   nokv role grant app readwrite --prefix app/
+  nokv role grant app readwrite --space orders
+  nokv role grant app read --bucket shop/carts
   nokv role grant app read --start a --end c --space raw
   nokv role grant app monitor
 
@@ -37,7 +44,7 @@ pub(crate) struct RoleCommandArgs {
 enum RoleCommand {
     /// Create a role with no permissions
     Create(NameArgs),
-    /// Grant a role a permission on a key range or on the cluster
+    /// Grant a role a permission on a key range, a space, a bucket or the cluster
     Grant(GrantArgs),
     /// Revoke a permission from a role, using the same arguments that granted it
     Revoke(GrantArgs),
@@ -60,7 +67,7 @@ struct GrantArgs {
     /// Role name
     role: String,
     /// Permission. On keys: read, write, readwrite. On the cluster: monitor (view everything except values), operate
-    /// (also manage regions, stores, backups and safe points), admin (also manage users and settings). audit: record
+    /// (also manage regions, stores and safe points), admin (also manage users, settings and backups). audit: record
     /// the users' reads and writes in the audit log. impersonate: let a gateway act on behalf of users who present a
     /// certificate to it
     #[arg(value_enum)]
@@ -77,9 +84,17 @@ struct GrantArgs {
     /// Apply to all keys
     #[arg(long)]
     all: bool,
-    /// Apply to transactional or raw keys only [default: both]
-    #[arg(long, value_enum, value_name = "SPACE")]
-    space: Option<SpaceText>,
+    /// Apply to the space with this name. The words txn and raw instead restrict a key range to transactional or raw
+    /// keys
+    #[arg(long, value_name = "NAME", value_parser = parse_space)]
+    space: Option<Target>,
+    /// Apply to the space with this name, even if that is txn or raw
+    #[arg(long, value_name = "NAME", value_parser = parse_space, conflicts_with = "space")]
+    space_name: Option<Target>,
+    /// Apply to this bucket and its indexes
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket,
+          conflicts_with_all = ["space", "space_name"])]
+    bucket: Option<Target>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -137,38 +152,45 @@ async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
 }
 
 async fn change(args: &GrantArgs, adds: bool) -> Result<Answer, Failure> {
+    // A revocation looks nothing up, so it also works for a space that is dropped or unavailable.
+    let named = match args.target()?.zip(args.operation()).filter(|_| adds) {
+        Some((target, operation)) => Some(args.cluster.grant_on(target.clone(), operation).await?),
+        None => None,
+    };
     let placement = args.cluster.placement()?;
     let edit = |table: &_| {
         let before = role(table, &args.role)?;
         let mut after = before.clone();
-        args.apply(&mut after, adds)?;
+        args.apply(&mut after, adds, named.as_ref())?;
         Ok((after != *before).then_some(Change::PutRole(after)))
     };
     placement.edit_access(edit).await?;
     let table = placement.access_table().await?;
-    let now = RoleText::of(role(&table, &args.role)?);
+    let now = role(&table, &args.role)?;
+    let names = args.cluster.names_in_time(granted_spaces(from_ref(now))).await;
     if args.cluster.output.json {
-        return Ok(Answer::json(&json!(now)));
+        return Ok(Answer::json(&role_json(now, names.as_ref())));
     }
-    Ok(Answer::ok(describe([&now]).render()))
+    Ok(Answer::ok(describe(from_ref(now), names.as_ref()).render()))
 }
 
 async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
-    let table = args.placement()?.access_table().await?;
-    let roles: Vec<RoleText> = table.roles.iter().map(RoleText::of).collect();
+    let roles = args.placement()?.access_table().await?.roles;
+    let names = args.names_in_time(granted_spaces(&roles)).await;
     if args.output.json {
-        return Ok(Answer::json(&roles.iter().map(|role| json!(role)).collect::<Value>()));
+        return Ok(Answer::json(&roles.iter().map(|role| role_json(role, names.as_ref())).collect::<Value>()));
     }
-    let mut table = describe(&roles);
+    let mut table = describe(&roles, names.as_ref());
     table.row([ROOT, "admin", "", ""].map(str::to_owned));
     table.row([ROOT, "readwrite", "", "all"].map(str::to_owned));
     Ok(Answer::ok(table.render()))
 }
 
 /// A line for each thing that a role allows.
-fn describe<'a>(roles: impl IntoIterator<Item = &'a RoleText>) -> Table {
+fn describe(roles: &[Role], names: Option<&Names>) -> Table {
     let mut table = Table::new(&["ROLE", "MAY", "SPACE", "KEYS"]);
-    for role in roles {
+    for stored in roles {
+        let role = RoleText::of(stored);
         let row = |table: &mut Table, what: &str, space: &str, keys: &str| {
             table.row([&role.name, what, space, keys].map(str::to_owned));
         };
@@ -180,37 +202,61 @@ fn describe<'a>(roles: impl IntoIterator<Item = &'a RoleText>) -> Table {
         if role.impersonate {
             row(&mut table, "impersonate", "", "");
         }
-        for grant in &role.grants {
-            let space = grant.space.map_or("", SpaceText::word);
-            row(&mut table, grant.operation.word(), space, &grant.keys());
+        let (mut named, mut at) = (NamedGrant::among(&stored.grants).peekable(), 0);
+        while let Some(grant) = stored.grants.get(at) {
+            let named = named.next_if(|(positions, _)| positions.start == at);
+            at = named.as_ref().map_or(at + 1, |(positions, _)| positions.end);
+            let Some(grant) = GrantText::of(grant) else { continue };
+            let (space, keys) = match named {
+                Some((_, it)) if is_dropped(&it, names) == Some(true) => ("", format!("{} (dropped)", it.target)),
+                Some((_, it)) => ("", it.target.to_string()),
+                None => (grant.space.map_or("", SpaceText::word), grant.keys()),
+            };
+            row(&mut table, grant.operation.word(), space, &keys);
         }
     }
     table
 }
 
 impl GrantArgs {
+    /// `None` for a permission on the cluster.
+    fn operation(&self) -> Option<Operation> {
+        match self.permission {
+            Permission::Read => Some(Operation::Read),
+            Permission::Write => Some(Operation::Write),
+            Permission::ReadWrite => Some(Operation::ReadWrite),
+            _ => None,
+        }
+    }
+
+    /// `--space txn` or `--space raw`.
+    fn key_space(&self) -> Option<SpaceText> {
+        SpaceText::from_str(&self.space.as_ref()?.name, false).ok()
+    }
+
+    fn has_range(&self) -> bool {
+        self.all || [&self.prefix, &self.start, &self.end].iter().any(|key| key.is_some())
+    }
+
+    /// The space or bucket that is named.
+    fn target(&self) -> Result<Option<&Target>, Failure> {
+        let space = self.space.as_ref().filter(|_| self.key_space().is_none());
+        match space.or(self.space_name.as_ref()).or(self.bucket.as_ref()) {
+            Some(target) if self.has_range() => Err(Failure::usage(format!(
+                "{target} is granted as a whole; a key range can only be combined with --space txn or --space raw"
+            ))),
+            target => Ok(target),
+        }
+    }
+
     /// Grants it to the role, or takes it away.
-    fn apply(&self, role: &mut Role, adds: bool) -> Result<(), Failure> {
-        let operation = match self.permission {
-            Permission::Read => Operation::Read,
-            Permission::Write => Operation::Write,
-            Permission::ReadWrite => Operation::ReadWrite,
-            Permission::Monitor => return self.set_right(role, Right::Monitor, adds),
-            Permission::Operate => return self.set_right(role, Right::Operate, adds),
-            Permission::Admin => return self.set_right(role, Right::Admin, adds),
-            Permission::Audit => {
-                self.check_no_keys()?;
-                role.audits_data = adds;
-                return Ok(());
-            }
-            Permission::Impersonate => {
-                self.check_no_keys()?;
-                role.impersonates = adds;
-                return Ok(());
-            }
-        };
+    fn apply(&self, role: &mut Role, adds: bool, named: Option<&NamedGrant>) -> Result<(), Failure> {
+        let Some(operation) = self.operation() else { return self.apply_to_cluster(role, adds) };
+        if let Some(target) = self.target()? {
+            return if replace(role, target, operation, named) || adds { Ok(()) } else { Err(not_granted(role)) };
+        }
         let KeyRange { start, end } = self.range()?;
-        let spaces = self.space.map_or(KeySpaces::All, SpaceText::to_wire).into();
+        let spaces = self.key_space().map_or(KeySpaces::All, SpaceText::to_wire).into();
         let grant = Grant { operation: operation.into(), spaces, start: start.into(), end: end.into() };
         match role.grants.iter().position(|there| *there == grant) {
             Some(_) if adds => {}
@@ -221,21 +267,17 @@ impl GrantArgs {
         Ok(())
     }
 
-    fn set_right(&self, role: &mut Role, right: Right, adds: bool) -> Result<(), Failure> {
-        self.check_no_keys()?;
-        // Each includes those below it.
-        match adds {
-            true => role.right = role.right.max(right.into()),
-            false if role.right == i32::from(right) => role.right = Right::None.into(),
-            false => return Err(not_granted(role)),
-        }
-        Ok(())
-    }
-
-    fn check_no_keys(&self) -> Result<(), Failure> {
-        let keys = [&self.prefix, &self.start, &self.end];
-        if self.all || self.space.is_some() || keys.iter().any(|key| key.is_some()) {
+    fn apply_to_cluster(&self, role: &mut Role, adds: bool) -> Result<(), Failure> {
+        if self.has_range() || self.space.is_some() || self.target()?.is_some() {
             return Err(Failure::usage("this permission applies to the whole cluster and takes no key range"));
+        }
+        match self.permission {
+            Permission::Monitor => set_right(role, Right::Monitor, adds)?,
+            Permission::Operate => set_right(role, Right::Operate, adds)?,
+            Permission::Admin => set_right(role, Right::Admin, adds)?,
+            Permission::Audit => role.audits_data = adds,
+            Permission::Impersonate => role.impersonates = adds,
+            Permission::Read | Permission::Write | Permission::ReadWrite => {}
         }
         Ok(())
     }
@@ -251,10 +293,25 @@ impl GrantArgs {
             }
         };
         if range.is_all() {
-            return Err(Failure::usage("a key range is required: use --prefix, --start and --end, or --all"));
+            let advice = match self.key_space().map(SpaceText::word) {
+                Some(word) => format!("--space {word} means {word} keys; for a space so named use --space-name {word}"),
+                None => "or name a space with --space NAME, or a bucket with --bucket ACCOUNT/BUCKET".to_owned(),
+            };
+            let failure = Failure::usage("a key range is required: use --prefix, --start and --end, or --all");
+            return Err(failure.with_advice(advice));
         }
         Ok(range)
     }
+}
+
+fn set_right(role: &mut Role, right: Right, adds: bool) -> Result<(), Failure> {
+    // Each includes those below it.
+    match adds {
+        true => role.right = role.right.max(right.into()),
+        false if role.right == i32::from(right) => role.right = Right::None.into(),
+        false => return Err(not_granted(role)),
+    }
+    Ok(())
 }
 
 fn not_granted(role: &Role) -> Failure {

@@ -98,7 +98,6 @@ async fn a_running_replicator_forgets_the_regions_that_an_incomplete_standby_has
     east.client.put("bob", "100").await.unwrap();
     does(&east.with(&west, "start --no-run"));
     west.copy_disk("node", "old");
-    // `nokv regions` finds leaders by reading, which an incomplete standby refuses.
     does(&west.command("region split 1 m"));
     let _replicator = spawn(&east.with(&west, "run"));
     west.catches_up_with(&east).await;

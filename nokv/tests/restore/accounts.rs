@@ -34,6 +34,8 @@ async fn a_bucket_is_not_restored_into_an_account_that_was_deleted_meanwhile() {
     std::fs::write(&file, "").unwrap();
     cluster.stops("restore --bucket shop/users --as other/copy", "is damaged");
     std::fs::rename(&aside, &file).unwrap();
+    // The range that is being restored refuses reads, but has a leader.
+    cluster.does("regions");
 
     let response = cluster.http(&admin, "DELETE /accounts/other", "").await;
     assert!(response.contains(r#""written":"unknown""#), "{response}");

@@ -13,7 +13,7 @@
 
 pub(super) mod bundle;
 pub(super) mod command;
-mod gather;
+pub(super) mod gather;
 pub(super) mod health;
 mod offline;
 mod report;

@@ -150,7 +150,7 @@ pub(crate) struct RefillArgs {
 impl RegionArgs {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
-            RegionCommand::List(args) => args.output.json,
+            RegionCommand::List(args) => args.cluster.output.json,
             RegionCommand::Show(args) => args.cluster.output.json,
             RegionCommand::Split(args) => args.cluster.output.json,
             RegionCommand::Merge(args) => args.cluster.output.json,

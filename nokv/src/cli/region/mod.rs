@@ -3,6 +3,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
+//! | `find_stores.rs` | finds the stores, also without placement |
 //! | `list_command.rs`, `survey.rs` | `regions`; finds the leader of each region |
 //! | `args.rs`, `command.rs`, `show.rs` | flags; `show`, `split` and `transfer-leader`; output |
 //! | `members.rs`, `merge.rs`, `refill.rs` | `add-peer` and `remove-peer`; `merge`; `refill` |
@@ -13,6 +14,7 @@ pub(super) mod args;
 pub(super) mod check;
 pub(super) mod cluster_admin;
 pub(super) mod command;
+mod find_stores;
 pub(super) mod list_command;
 pub(super) mod members;
 pub(super) mod merge;

@@ -1,0 +1,50 @@
+//! The stores of a cluster, for commands that need only them.
+//! These are most needed when placement is unavailable; then the nodes are asked which stores they know.
+
+use std::time::Duration;
+
+use nokv_topology::Topology;
+
+use super::args::ClusterArgs;
+use super::cluster_admin::ClusterAdmin;
+use super::survey::survey;
+use crate::cli::doctor::gather::known_stores;
+use crate::cli::exit::{Answer, Failure};
+
+/// Long enough for an election.
+const PLACEMENT_WAIT_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) struct Stores {
+    pub(crate) topology: Topology,
+    pub(crate) admin: ClusterAdmin,
+    is_placement_down: bool,
+}
+
+impl ClusterArgs {
+    pub(crate) async fn find_stores(&self) -> Result<Stores, Failure> {
+        let admin = |topology: &Topology| ClusterAdmin::new(topology, self);
+        let rest = self.stores.timeout.saturating_sub(PLACEMENT_WAIT_MAX);
+        let topology = match self.find.load(self.stores.timeout.min(PLACEMENT_WAIT_MAX)).await {
+            Err(failure) if failure.reason == Some("unreachable") => match known_stores(self).await? {
+                Some(stores) => {
+                    let admin = admin(&Topology::learnt(stores.clone(), &[]))?;
+                    let regions = Vec::from_iter(survey(&[], &admin.reports().await?).into_iter().map(|it| it.region));
+                    return Ok(Stores { topology: Topology::learnt(stores, &regions), admin, is_placement_down: true });
+                }
+                None if rest.is_zero() => return Err(failure),
+                None => self.find.load(rest).await?,
+            },
+            topology => topology?,
+        };
+        Ok(Stores { admin: admin(&topology)?, topology, is_placement_down: false })
+    }
+}
+
+impl Stores {
+    /// Adds the command's own note, and says if placement is unavailable.
+    pub(crate) fn noted(&self, answer: Answer, own: Option<String>) -> Answer {
+        let down = "placement is unavailable, so the stores were asked directly; see `nokv doctor`";
+        let notes = Vec::from_iter(own.as_deref().into_iter().chain(self.is_placement_down.then_some(down)));
+        if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) }
+    }
+}

@@ -74,7 +74,7 @@ export class HeatMap {
     const labels = map.rows.flatMap(({ start }, row) => {
       if (row % every) return [];
       // Neighbouring keys differ at their ends, so a long one is shortened in the middle.
-      const text = [...(start ?? "first key")];
+      const text = [...(start ?? "first key").replace("\n", " ").trim()];
       const label = h("code", { title: start }, h("span", {}, text.slice(0, -5).join("")), text.slice(-5).join(""));
       label.style.top = `${(100 * row) / map.rows.length}%`;
       return [label];

@@ -72,8 +72,15 @@ export function bar(parts) {
   return svg("svg", { class: "bar", "aria-hidden": "true" }, rectangles);
 }
 
-/** @param {Bound} text @param {string} [open] What stands for the open end of a range. */
-export const key = (text, open) => (text === null ? muted(open) : h("code", { class: "key", title: text }, text));
+/**
+ * @param {Bound} text A second line names the key's space.
+ * @param {string} [open] What stands for the open end of a range.
+ */
+export function key(text, open) {
+  if (text === null) return muted(open);
+  const [, own, place] = /^([^\n]*)(?:\n\((.*)\))?$/s.exec(text) ?? ["", text];
+  return h("code", { class: "key", title: text }, own, place && h("small", { class: "muted" }, place));
+}
 
 /** @param {number} id */
 export const storeLink = (id) => h("a", { href: addressOf("stores", { store: id }) }, `Store ${id}`);

@@ -83,6 +83,17 @@ test("a key that looks like markup stays text", async () => {
   assert.equal(await page.locator("main script, main img").count(), 0);
 });
 
+test("a key is shown above the name of its space, which stays text", async () => {
+  await nokv("space", "create", "<img src=x>");
+  await eventually(async () => {
+    await nokv("put", "--space", "<img src=x>", "alice", "1".repeat(100_000));
+    await visit("overview");
+    await visit("slow");
+    assert.ok((await cells(page, "Slow requests")).some((row) => /^alice\s*space "<img src=x>"/.test(row[4])));
+  });
+  await page.screenshot({ path: `${given("SCREENSHOTS")}/named-key.png` });
+});
+
 test("an invalid key is reported", async () => {
   await visit("regions?key=hex:1");
   await page.getByRole("alert").getByText("odd number of hexadecimal digits").waitFor();

@@ -18,7 +18,7 @@ use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::region::cluster_admin::whole_story;
 use crate::cli::table::Table;
-use crate::key_view::slow_key;
+use crate::key_view::{Names, slow_key};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SlowArgs {
@@ -37,7 +37,8 @@ pub(crate) fn run(args: &SlowArgs) -> Result<Answer, Failure> {
 }
 
 async fn list(args: &SlowArgs) -> Result<Answer, Failure> {
-    let admin = args.cluster.admin().await?;
+    let found = args.cluster.find_stores().await?;
+    let admin = &found.admin;
     let stores: Vec<u64> = admin.store_ids().filter(|id| args.store.is_none_or(|only| only == *id)).collect();
     if let (Some(store), []) = (args.store, &stores[..]) {
         return Err(Failure::not_found(format!("store {store}")));
@@ -67,11 +68,12 @@ async fn list(args: &SlowArgs) -> Result<Answer, Failure> {
         let requests: Vec<Value> = requests.iter().map(request_json).collect();
         return Ok(Answer::json(&json!({ "requests": requests, "missing": missing })));
     }
-    let answer = Answer::ok(table(&requests));
-    Ok(if why.is_empty() { answer } else { answer.with_note(format!("not included: {}", why.join("; "))) })
+    let names = args.cluster.names_for(requests.iter().map(|(_, request)| slow_key(&request.key).0)).await;
+    let note = (!why.is_empty()).then(|| format!("not included: {}", why.join("; ")));
+    Ok(found.noted(Answer::ok(table(&requests, &names)), note))
 }
 
-fn table(requests: &[(u64, SlowRequest)]) -> String {
+pub(crate) fn table(requests: &[(u64, SlowRequest)], names: &Names) -> String {
     let times = ["TOTAL_MS", "LATCH", "QUORUM", "DISK", "APPLY"];
     let heading = [&["TIME", "STORE", "CALL", "OUTCOME", "REGION"][..], &times, &["KEYS", "BYTES", "USER", "KEY"]];
     let mut table = Table::new(&heading.concat());
@@ -80,7 +82,7 @@ fn table(requests: &[(u64, SlowRequest)]) -> String {
         let what = [time, store.to_string(), it.call.clone(), it.outcome.clone(), it.region_id.to_string()];
         let times = [it.total_us, it.latch_us, it.quorum_us, it.disk_us, it.apply_us];
         let times = times.map(|us| format!("{:.1}", us as f64 / 1_000.0));
-        let rest = [it.keys.to_string(), it.bytes.to_string(), it.user.clone(), slow_key(&it.key)];
+        let rest = [it.keys.to_string(), it.bytes.to_string(), it.user.clone(), names.slow_view(&it.key).line()];
         table.row(what.into_iter().chain(times).chain(rest));
     }
     table.render()

@@ -11,16 +11,17 @@ use serde_json::{Value, json};
 
 use super::cluster_admin::{Picture, Sighting};
 use crate::cli::table::Table;
+use crate::key_view::{KeyView, Names};
 
 /// For people.
-pub(crate) fn text(region_id: u64, picture: &Picture) -> String {
+pub(crate) fn text(region_id: u64, picture: &Picture, names: &Names) -> String {
     let Some(best) = picture.best() else { return format!("region {region_id} not found on any reachable store\n") };
     let region = &best.region;
     let epoch = region.region_epoch.unwrap_or_default();
     let mut out = format!(
         "region {region_id}: {} up to {}, epoch {}.{}, {}\n",
-        short_bound(&region.start_key),
-        short_bound(&region.end_key),
+        short_bound(&region.start_key, names),
+        short_bound(&region.end_key, names),
         epoch.version,
         epoch.conf_ver,
         match picture.leader() {
@@ -104,12 +105,21 @@ pub(crate) fn bound(encoded: &[u8]) -> String {
 const SHORT_MAX: usize = 48;
 
 /// The same for people's eyes: of a long one the beginning, and how long it is. JSON has it whole.
-pub(crate) fn short_bound(encoded: &[u8]) -> String {
-    shortened(bound(encoded))
+pub(crate) fn short_bound(encoded: &[u8], names: &Names) -> String {
+    Key::decode_encoded(encoded).map_or_else(|_| shortened(bound(encoded)), |key| short_key(names.view(&key, false)))
 }
 
-/// A key's text, cut to what a table has room for.
-pub(crate) fn shortened(text: String) -> String {
+/// The user keys at which a region begins and ends.
+pub(crate) fn bounds(region: &metapb::Region) -> Vec<Vec<u8>> {
+    [&region.start_key, &region.end_key].into_iter().filter_map(|bound| Key::decode_encoded(bound).ok()).collect()
+}
+
+/// A key, cut to what a table has room for, and the whole name of its space.
+pub(crate) fn short_key(key: KeyView) -> String {
+    KeyView { own: shortened(key.own), ..key }.line()
+}
+
+fn shortened(text: String) -> String {
     let count = text.chars().count();
     if count <= SHORT_MAX {
         return text;
@@ -203,8 +213,8 @@ mod tests {
     #[test]
     fn a_long_bound_is_shortened_for_people_and_whole_for_programs() {
         let encoded = |bytes| Key::encode("k".repeat(bytes).as_bytes()).into_encoded();
-        assert_eq!(short_bound(&encoded(SHORT_MAX)), "k".repeat(SHORT_MAX));
-        assert_eq!(short_bound(&encoded(65_536)), format!("{}…(65536 characters)", "k".repeat(32)));
+        assert_eq!(short_bound(&encoded(SHORT_MAX), &Names::default()), "k".repeat(SHORT_MAX));
+        assert_eq!(short_bound(&encoded(65_536), &Names::default()), format!("{}…(65536 characters)", "k".repeat(32)));
         assert_eq!(bound(&encoded(65_536)).len(), 65_536);
     }
 
@@ -226,8 +236,8 @@ mod tests {
         };
         let shown = json(7, &picture(Some(1_200_000)));
         assert_eq!((&shown["approximate_bytes"], &shown["approximate_records"]), (&json!(1_200_000), &json!(12_000)));
-        assert!(text(7, &picture(Some(1_200_000))).contains("about 1.2 MiB in 12000 records"));
+        assert!(text(7, &picture(Some(1_200_000)), &Names::default()).contains("about 1.2 MiB in 12000 records"));
         assert_eq!(json(7, &picture(None))["approximate_bytes"], Value::Null);
-        assert!(text(7, &picture(None)).contains("size not known yet"));
+        assert!(text(7, &picture(None), &Names::default()).contains("size not known yet"));
     }
 }

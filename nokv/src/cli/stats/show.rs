@@ -10,9 +10,9 @@ use nokv_topology::RegionConfig;
 use serde_json::{Value, json};
 
 use crate::cli::cluster::placement_calls::mib;
-use crate::cli::region::show::{bound, short_bound, shortened};
+use crate::cli::region::show::{bound, bounds, short_bound, short_key};
 use crate::cli::table::Table;
-use crate::key_view::in_space;
+use crate::key_view::Names;
 use crate::node::statistics::expvar::{hot_key, key_text};
 
 /// Rows of the tables of regions and of keys.
@@ -42,7 +42,14 @@ struct Busy {
 }
 
 impl Load<'_> {
-    pub(super) fn text(&self) -> String {
+    /// The keys that its tables may show.
+    pub(super) fn keys(&self) -> Vec<Vec<u8>> {
+        let stores = self.stores.iter().filter_map(|store| store.statistics.ok());
+        let hot = stores.flat_map(|it| it.hot_reads.iter().chain(&it.hot_writes)).map(|hot| hot.key.to_vec());
+        hot.chain(self.busiest().iter().filter_map(|busy| busy.region.as_ref()).flat_map(bounds)).collect()
+    }
+
+    pub(super) fn text(&self, names: &Names) -> String {
         let mut text = self.store_table();
         for store in &self.stores {
             match (store.statistics, store.rates.as_ref().map(|rates| rates.limited_per_second)) {
@@ -53,7 +60,11 @@ impl Load<'_> {
                 _ => {}
             }
         }
-        [Some(text), self.region_table(), self.key_table()].into_iter().flatten().collect::<Vec<_>>().join("\n")
+        [Some(text), self.region_table(names), self.key_table(names)]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 
     pub(super) fn json(&self) -> Value {
@@ -124,7 +135,7 @@ impl Load<'_> {
         busiest
     }
 
-    fn region_table(&self) -> Option<String> {
+    fn region_table(&self, names: &Names) -> Option<String> {
         let busiest = Some(self.busiest()).filter(|busiest| !busiest.is_empty())?;
         let mut table = Table::new(&[
             "BUSIEST REGION",
@@ -137,7 +148,7 @@ impl Load<'_> {
         ]);
         for Busy { rates, leader, region } in busiest {
             let [start, end] =
-                region.map(|it| [it.start_key, it.end_key].map(|key| short_bound(&key))).unwrap_or_default();
+                region.map(|it| [it.start_key, it.end_key].map(|key| short_bound(&key, names))).unwrap_or_default();
             let place = [rates.region_id.to_string(), start, end, leader.map(|id| id.to_string()).unwrap_or_default()];
             let load =
                 [rates.keys_read_per_second, rates.records_written_per_second, rates.bytes_written_per_second / 1024.0];
@@ -146,7 +157,7 @@ impl Load<'_> {
         Some(table.render())
     }
 
-    fn key_table(&self) -> Option<String> {
+    fn key_table(&self, names: &Names) -> Option<String> {
         let mut keys: Vec<(f64, &str, u64, &HotKey)> = Vec::new();
         for now in self.stores.iter().filter_map(|store| store.statistics.ok()) {
             for (access, list) in [("read", &now.hot_reads), ("write", &now.hot_writes)] {
@@ -158,7 +169,8 @@ impl Load<'_> {
         let mut table = Table::new(&["HOTTEST KEY", "ACCESS", "PER SECOND", "REGION", "STORE"]);
         for (per_second, access, store, hot) in keys.iter().take(ROWS) {
             let access = if hot.is_raw { format!("raw {access}") } else { (*access).to_owned() };
-            let key = shortened(in_space(&hot.key).unwrap_or_else(|| key_text(hot)));
+            let key =
+                if hot.key.is_empty() { key_text(hot) } else { short_key(names.view(&hot.key, hot.is_truncated)) };
             table.row([key, access, format!("{per_second:.1}"), hot.region_id.to_string(), store.to_string()]);
         }
         (!keys.is_empty()).then(|| table.render())
@@ -213,7 +225,11 @@ mod tests {
         });
         let down = StoreLoad { id: 3, address: "down".into(), statistics: Err("refused"), rates: None };
         let load = Load { stores: stores.chain([down]).collect(), regions: &[] };
-        let lines: Vec<_> = load.text().lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        let lines: Vec<_> = load
+            .text(&Names::default())
+            .lines()
+            .map(|it| it.split_whitespace().collect::<Vec<_>>().join(" "))
+            .collect();
         assert_eq!(lines[3..5], ["3 down - - - - - - - - - - -", "store 3 is unavailable: refused"]);
         assert_eq!(lines[7..], ["7 - - 2 25 50 0", "3 - - - 2 0 0"]);
     }

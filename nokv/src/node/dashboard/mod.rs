@@ -10,7 +10,7 @@
 //! | `assets.rs` | the embedded files, and the headers of all responses |
 //! | `sources.rs` | calls to other nodes, each limited to two seconds |
 //! | `cluster.rs`, `stores.rs`, `regions.rs` | JSON from placement; from the stores; about regions and the key map |
-//! | `keys.rs` | keys as `--redact-keys` allows them |
+//! | `keys.rs` | keys with the names of their spaces, as `--redact-keys` allows them |
 //!
 //! The node makes its calls with its own permissions, so a page must check any permission above `monitor` itself.
 

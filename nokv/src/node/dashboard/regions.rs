@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::keys::shown;
 use super::sources::{Answer, Failure, Sources};
+use crate::key_view::Names;
 
 /// Regions of a page.
 const PAGE_REGIONS: u32 = 100;
@@ -40,8 +41,8 @@ fn chosen<T: Copy + Into<i32>>(parameter: &str, name: Option<&str>, choices: &[(
     })
 }
 
-fn bound(bound: Option<&ShownBound>) -> Option<String> {
-    bound.and_then(|bound| shown(&bound.key, bound.is_truncated))
+fn bound(names: &Names, bound: Option<&ShownBound>) -> Option<String> {
+    bound.and_then(|bound| shown(names, &bound.key, bound.is_truncated))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -78,15 +79,18 @@ pub(super) async fn regions(
         async move { DashboardClient::new(leader.channel()).list_regions(request).await }
     });
     let page = page.await?;
-    let regions: Value = page.regions.iter().map(region_json).collect();
+    let spaces = Names::needed_by(page.regions.iter().flat_map(|it| [&it.start, &it.end]).flatten().map(|it| &it.key));
+    let names = sources.names.get(spaces).await;
+    let regions: Value = page.regions.iter().map(|region| region_json(region, &names)).collect();
     Ok(Json(json!({ "regions": regions, "matching": page.matching, "page_size": PAGE_REGIONS })))
 }
 
-fn region_json(region: &RegionSummary) -> Value {
+fn region_json(region: &RegionSummary, names: &Names) -> Value {
     let replicas = region.replicas.iter();
     let replicas = replicas.map(|it| json!({ "store_id": it.store_id, "role": it.role, "is_healthy": it.is_healthy }));
     json!({
-        "region_id": region.region_id, "start": bound(region.start.as_ref()), "end": bound(region.end.as_ref()),
+        "region_id": region.region_id, "start": bound(names, region.start.as_ref()),
+        "end": bound(names, region.end.as_ref()),
         "replicas": replicas.collect::<Value>(), "size_bytes": region.size_bytes, "keys_read": region.keys_read,
         "keys_written": region.keys_written, "problems": region.problems, "operator": region.operator,
     })
@@ -120,15 +124,17 @@ pub(super) async fn key_map(
         DashboardClient::new(leader.channel()).get_key_map(request).await
     });
     let map = map.await?;
+    let spaces = Names::needed_by(map.rows.iter().flat_map(|row| &row.start).chain(&map.end).map(|it| &it.key));
+    let names = sources.names.get(spaces).await;
     let rows = map.rows.iter().map(|row| {
-        json!({ "start": bound(row.start.as_ref()), "position": row.first_position, "regions": row.regions,
+        json!({ "start": bound(&names, row.start.as_ref()), "position": row.first_position, "regions": row.regions,
                 "region_id": row.first_region_id })
     });
     let rounded = |value: &f32| (f64::from(*value) * 100.0).round() / 100.0;
     let columns = map.columns.iter().map(|column| column.values.iter().map(rounded).collect::<Value>());
     Ok(Json(json!({
         "leader_store_id": map.leader_store_id, "since_ms": map.since_ms, "from_ms": map.from_ms,
-        "step_ms": map.step_ms, "rows": rows.collect::<Value>(), "end": bound(map.end.as_ref()),
+        "step_ms": map.step_ms, "rows": rows.collect::<Value>(), "end": bound(&names, map.end.as_ref()),
         "columns": columns.collect::<Value>(),
     })))
 }

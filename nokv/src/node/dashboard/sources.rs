@@ -20,8 +20,10 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+use super::keys::NameCache;
 use crate::node::NodeOptions;
 use crate::node::leaders::StoreLeaders;
+use crate::node::permissions::Permissions;
 
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 
@@ -54,6 +56,7 @@ pub(in crate::node) struct Sources {
     book: AddressBook,
     channels: Arc<StoreLeaders>,
     pub(super) access: Access,
+    pub(super) names: NameCache,
     /// Stores that placement has reported as removed. The address book keeps them.
     pub(super) removed: Arc<Mutex<BTreeSet<u64>>>,
 }
@@ -64,7 +67,7 @@ impl Sources {
         link: Option<PlacementLink>,
         book: &AddressBook,
         channels: &Arc<StoreLeaders>,
-        access: &Access,
+        permissions: &Permissions,
     ) -> Self {
         let own = (options.store, options.advertise.as_deref().unwrap_or(&options.listen).into());
         Self {
@@ -72,7 +75,8 @@ impl Sources {
             link,
             book: book.clone(),
             channels: channels.clone(),
-            access: access.clone(),
+            access: permissions.access.clone(),
+            names: NameCache::new(permissions.client.clone()),
             removed: Arc::default(),
         }
     }
@@ -110,7 +114,7 @@ impl Sources {
         let mut stores: BTreeMap<_, _> = self.book.entries().into_iter().chain([self.own.clone()]).collect();
         stores.retain(|store, _| only.is_none_or(|only| only == store.0) && !self.removed.lock().contains(&store.0));
         let calls = stores.into_iter().map(|(store, address)| {
-            let call = self.channels.channel_to(address).map(&call);
+            let call = self.channels.channel_to(store, address).map(&call);
             async move {
                 let call =
                     async { Ok(call.ok_or_else(|| Status::unavailable("invalid address"))?.await?.into_inner()) };

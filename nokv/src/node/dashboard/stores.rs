@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::keys::{redacted, shown};
 use super::sources::{Answer, Failure, Sources};
-use crate::key_view::{in_space, slow_key};
+use crate::key_view::{Names, slow_key};
 
 /// Slow requests that are listed.
 const SLOW_MAX: u32 = 200;
@@ -64,10 +64,13 @@ pub(super) async fn slow(State(sources): State<Sources>, query: Parameters) -> A
     let mut requests: Vec<_> =
         responses(&outcomes).flat_map(|(store, log)| log.requests.iter().map(move |it| (store, it))).collect();
     requests.sort_by_key(|(_, request)| Reverse(request.unix_ms));
-    let requests = requests.into_iter().take(SLOW_MAX as usize).map(|(store, it)| {
+    requests.truncate(SLOW_MAX as usize);
+    let spaces = Names::needed_by(requests.iter().map(|(_, request)| slow_key(&request.key).0));
+    let names = sources.names.get(spaces).await;
+    let requests = requests.into_iter().map(|(store, it)| {
         json!({
             "store_id": store, "time_ms": it.unix_ms, "call": it.call, "outcome": it.outcome, "region_id": it.region_id,
-            "key": redacted(&slow_key(&it.key)), "keys": it.keys, "bytes": it.bytes, "user": it.user,
+            "key": redacted(names.slow_view(&it.key)), "keys": it.keys, "bytes": it.bytes, "user": it.user,
             "total_us": it.total_us, "latch_us": it.latch_us, "quorum_us": it.quorum_us, "disk_us": it.disk_us,
             "apply_us": it.apply_us,
         })
@@ -85,8 +88,10 @@ pub(super) async fn store(State(sources): State<Sources>, query: Parameters) -> 
     let call = |channel| async move { StatisticsClient::new(channel).get_store_statistics(request).await };
     let outcome = sources.ask_stores(Some(store), call).await.pop();
     let statistics = outcome.ok_or_else(|| Failure(StatusCode::NOT_FOUND, format!("store {store} not found")))?.1?;
+    let spaces = Names::needed_by(statistics.hot_reads.iter().chain(&statistics.hot_writes).map(|it| &it.key));
+    let names = sources.names.get(spaces).await;
     let hot = |it: &HotKey| {
-        let key = in_space(&it.key).map(|key| redacted(&key)).or_else(|| shown(&it.key, it.is_truncated));
+        let key = shown(&names, &it.key, it.is_truncated);
         // A store that redacts keys returns none.
         json!({ "key": key.unwrap_or_else(|| "?".to_owned()), "is_raw": it.is_raw,
                 "region_id": it.region_id, "per_second": it.count as f64 * 1_000.0 / it.window_ms.max(1) as f64 })

@@ -131,6 +131,12 @@ fn a_bundle_has_keys_only_on_request_and_never_from_a_node_that_redacts() {
             unpack(&file)
         };
         let files = bundle(&[]);
+        for (file, start) in
+            [("events.txt", "TIME "), ("store-1/slow.txt", "TIME "), ("store-1/node.txt", "sync.error ")]
+        {
+            let text = &files[&format!("nokv-support/{file}")];
+            assert!(text.lines().any(|line| line.starts_with(start)) && !text.contains(" {"), "{text}");
+        }
         assert!(files["nokv-support/store-1/log.txt"].contains("store started"));
         assert!(files["nokv-support/store-1/metrics.txt"].contains("\nnokv_regions "));
         assert_eq!(files.iter().find(|(_, text)| text.contains("secret")), None);

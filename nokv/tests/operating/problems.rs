@@ -65,12 +65,11 @@ fn a_lost_backup_folder_is_a_problem_and_placement_is_not_blamed() {
     let error = &page(&node, "backups")["details"]["list_error"];
     assert!(!error.as_str().unwrap().contains("placement"), "{error}");
     until_reported(&node, "log-backup", true);
-    // An error may quote a key.
     node.does(&["support-bundle", bundle.to_str().unwrap()]);
     let files = zstd::decode_all(fs::File::open(bundle).unwrap()).unwrap();
     let files = String::from_utf8_lossy(&files);
     let causes: Vec<_> = files.lines().filter(|line| line.contains("(log-backup, ")).collect();
-    assert!(!causes.is_empty() && causes.iter().all(|line| line.contains(": ?")), "{causes:?}");
+    assert!(!causes.is_empty() && causes.iter().all(|line| line.contains("Not a directory")), "{causes:?}");
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn level(event: &Event) -> &'static str {
     if event.is_warning { "warning" } else { "info" }
 }
 
-fn table(events: &[Event]) -> String {
+pub(crate) fn table(events: &[Event]) -> String {
     let mut table = Table::new(&["TIME", "LEVEL", "KIND", "BY", "EVENT"]);
     for it in events {
         table.row([date(it.time_ms), level(it).to_owned(), it.kind.clone(), it.user.clone(), it.message.clone()]);

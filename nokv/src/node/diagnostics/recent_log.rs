@@ -1,11 +1,10 @@
 //! The latest records of a node's log, kept in memory for `nokv support-bundle`.
 //!
 //! Unless the node runs with `--redact-keys`, keys are not marked, and any text may contain one. So each record is also
-//! kept in a form that has only constant texts, numbers and socket addresses.
+//! kept in a form that has only constant texts, numbers, known fields, and errors up to their first key.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use nokv_engine::{KeysInTexts, without_keys};
@@ -13,6 +12,8 @@ use parking_lot::Mutex;
 use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Serializer, o};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+use super::redacted_cause;
 
 const RECORDS_MAX: usize = 2_000;
 const RECORD_BYTES_MAX: usize = 1_000;
@@ -90,9 +91,8 @@ impl Line {
         line
     }
 
-    fn add(&mut self, name: Key, value: impl fmt::Display, is_safe: bool) -> slog::Result {
+    fn add(&mut self, name: Key, value: impl fmt::Display, shown: impl fmt::Display) -> slog::Result {
         write!(self.whole, ", {name}: {value}")?;
-        let shown: &dyn fmt::Display = if is_safe { &value } else { &'?' };
         Ok(write!(self.redacted, ", {name}: {shown}")?)
     }
 }
@@ -100,7 +100,7 @@ impl Line {
 macro_rules! numbers {
     ($($emit:ident: $type:ty),*) => {
         $(fn $emit(&mut self, name: Key, value: $type) -> slog::Result {
-            self.add(name, value, true)
+            self.add(name, value, value)
         })*
     };
 }
@@ -113,9 +113,14 @@ impl Serializer for Line {
         // A key may look like an id or an address, so the field's name must say that it is one.
         let (text, field) = (value.to_string(), name.to_string());
         let is_id = ["store", "region", "peer", "leader"].contains(&field.trim_end_matches("_id"));
-        let is_safe =
-            (is_id && text.parse::<u64>().is_ok()) || (field == "address" && text.parse::<SocketAddr>().is_ok());
-        self.add(name, text, is_safe)
+        let shown = match field.as_str() {
+            _ if is_id && (text.parse::<u64>().is_ok() || text == "placement") => &text,
+            "address" | "version" | "location" | "workdir" | "call" | "user" => &text,
+            "why" | "error" | "err" | "reason" | "cause" | "waits_for" => &redacted_cause(&text),
+            "outcome" | "state" | "kind" | "step" | "change" => &redacted_cause(&text),
+            _ => "?",
+        };
+        self.add(name, &text, shown)
     }
 }
 
@@ -138,7 +143,7 @@ mod tests {
         debug!(log, "detail");
         let (whole, redacted) = (lines(&recent, true), lines(&recent, false));
         assert_eq!(whole[1..], [format!("INFO split at {key}")]);
-        assert_eq!(redacted[0], "WARN failed, count: 3, store: 7, key: ?, error: ?");
+        assert_eq!(redacted[0], "WARN failed, count: 3, store: 7, key: ?, error: ? is locked");
         assert!(redacted.len() == 2 && !redacted[1].contains(key), "{redacted:?}");
     }
 

@@ -16,6 +16,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::transport::channel::{Channel as TonicChannel, ResponseFuture};
 use tonic::transport::{Endpoint, Error};
 
+use crate::Recipient;
 use crate::buffered::connect_lazy;
 use crate::tls::{Tls, Token};
 
@@ -68,7 +69,8 @@ impl Dialer {
         #[cfg(feature = "carrier")]
         if let Some(carrier) = self.carrier.clone() {
             let (address, silence_max) = (address.into(), patience.ping_every + patience.ping);
-            return Ok(Channel { inner: Inner::InProcess { carrier, address, silence_max }, token: None });
+            let inner = Inner::InProcess { carrier, address, silence_max };
+            return Ok(Channel { inner, token: None, recipient: Recipient::default() });
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?;
@@ -82,6 +84,7 @@ impl Dialer {
 pub struct Channel {
     inner: Inner,
     token: Option<Token>,
+    recipient: Recipient,
 }
 
 #[derive(Clone, Debug)]
@@ -97,7 +100,15 @@ enum Inner {
 
 impl Channel {
     pub(crate) fn new(inner: TonicChannel, tls: Option<&Tls>) -> Self {
-        Self { inner: Inner::Tcp(inner), token: tls.and_then(Tls::token).cloned() }
+        Self { inner: Inner::Tcp(inner), token: tls.and_then(Tls::token).cloned(), recipient: Recipient::default() }
+    }
+
+    /// The same channel, whose calls only `recipient` executes, also after it has reconnected. Its connection outlives
+    /// a refusal: whoever keeps a channel dials a new one after a failure.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to(self, recipient: Recipient) -> Self {
+        Self { recipient, ..self }
     }
 }
 
@@ -119,6 +130,7 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        self.recipient.add_to(request.headers_mut());
         if let Some(token) = &self.token {
             token.show(request.headers_mut());
         }

@@ -13,7 +13,7 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -24,12 +24,13 @@ use http_body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use tonic::ConnectError;
 use tonic::body::Body;
 use tonic::codegen::http::uri::{Authority, InvalidUri, Scheme};
 use tonic::codegen::http::{Request, Response, Uri};
 use tonic::codegen::{BoxFuture, Service, StdError};
+use tonic::{ConnectError, Status};
 
+use crate::Recipient;
 use crate::buffered::Buffered;
 use crate::tls::{Protocol, Tls, dial};
 
@@ -72,6 +73,7 @@ pub struct UnaryChannel(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     authority: Authority,
+    recipient: Recipient,
     times: ConnectionTimes,
     tls: Option<Tls>,
     connection: Mutex<Option<Connection>>,
@@ -92,6 +94,10 @@ struct Connection {
 struct Answers {
     /// Number of responses that have begun to arrive.
     begun: AtomicU64,
+    /// True if a request was sent since the last keepalive interval began.
+    is_used: AtomicBool,
+    /// True once the server has accepted a call for the recipient. Further calls need not name it.
+    is_confirmed: AtomicBool,
 }
 
 impl UnaryChannel {
@@ -108,7 +114,19 @@ impl UnaryChannel {
     /// # Errors
     /// If that is no address.
     pub fn by(address: &str, times: ConnectionTimes, tls: Option<&Tls>) -> Result<Self, InvalidUri> {
+        Self::to(Recipient::default(), address, times, tls)
+    }
+
+    /// As [`UnaryChannel::by`]. Only `recipient` executes its calls, and a connection to another node is dropped.
+    #[doc(hidden)]
+    pub fn to(
+        recipient: Recipient,
+        address: &str,
+        times: ConnectionTimes,
+        tls: Option<&Tls>,
+    ) -> Result<Self, InvalidUri> {
         Ok(Self(Arc::new(Shared {
+            recipient,
             authority: address.parse()?,
             times,
             tls: tls.cloned(),
@@ -152,11 +170,13 @@ impl Shared {
         if let Ok(sender) = sender.ready().await {
             return Some(Connection { sender, answers });
         }
-        let mut connection = self.connection.lock();
-        if connection.as_ref().is_some_and(|known| Arc::ptr_eq(&known.answers, &answers)) {
-            *connection = None;
-        }
+        self.retire(&answers);
         None
+    }
+
+    /// Has the next call dial, unless the connection of `answers` was replaced already.
+    fn retire(&self, answers: &Arc<Answers>) {
+        self.connection.lock().take_if(|known| Arc::ptr_eq(&known.answers, answers));
     }
 
     async fn dial(&self) -> Result<Connection, StdError> {
@@ -199,7 +219,7 @@ impl Shared {
     }
 }
 
-/// Ends once a server no longer answers keepalives while calls are in flight.
+/// Ends once a server no longer answers keepalives while calls are in flight, or were given up.
 async fn wait_until_lost(mut pings: PingPong, times: ConnectionTimes, answers: Arc<Answers>) {
     let mut begun_before = 0;
     loop {
@@ -207,7 +227,7 @@ async fn wait_until_lost(mut pings: PingPong, times: ConnectionTimes, answers: A
         let begun = answers.begun.load(Ordering::Relaxed);
         // The channel holds it as well, and this task.
         let under_way = Arc::strong_count(&answers).saturating_sub(2);
-        if under_way > 0 && begun == begun_before {
+        if (answers.is_used.swap(false, Ordering::Relaxed) || under_way > 0) && begun == begun_before {
             match timeout(times.keepalive_timeout, pings.ping(Ping::opaque())).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(_)) | Err(_) => return,
@@ -239,11 +259,21 @@ impl Service<Request<Body>> for UnaryChannel {
             if let Some(token) = shared.tls.as_ref().and_then(Tls::token) {
                 token.show(&mut head.headers);
             }
+            let is_confirmed = answers.is_confirmed.load(Ordering::Relaxed);
+            if !is_confirmed {
+                shared.recipient.add_to(&mut head.headers);
+            }
+            answers.is_used.store(true, Ordering::Relaxed);
             let begun = sender.send_request(Request::from_parts(head, ()), false);
             let (answer, stream) = begun.map_err(|error| ConnectError(error.into()))?;
             send(body, stream).await?;
             let answer = answer.await?;
             answers.begun.fetch_add(1, Ordering::Relaxed);
+            if !is_confirmed && Recipient::is_refused_by(answer.headers()) {
+                shared.retire(&answers);
+            } else if !is_confirmed && !answer.headers().contains_key(Status::GRPC_STATUS) {
+                answers.is_confirmed.store(true, Ordering::Relaxed);
+            }
             Ok(answer.map(|stream| Answer { stream, is_read: false, _under_way: answers }))
         })
     }
@@ -372,6 +402,17 @@ mod tests {
         assert!(ask(&channel, &Bytes::new()).await.unwrap_err().is::<h2::Error>());
         drop(listener);
         assert!(ask(&channel, &Bytes::new()).await.unwrap_err().is::<ConnectError>(), "it never left");
+    }
+
+    #[tokio::test]
+    async fn a_silent_connection_is_closed_although_its_calls_were_given_up() {
+        let (listener, channel) = listen().await;
+        let times = ConnectionTimes { keepalive_interval: 10 * SHORT, keepalive_timeout: SHORT, ..channel.0.times };
+        let (channel, nothing) = (UnaryChannel::new(channel.0.authority.as_str(), times).unwrap(), Bytes::new());
+        channel.0.connection().await.unwrap();
+        drop(timeout(SHORT, ask(&channel, &nothing)).await);
+        let (mut stream, mut sink) = (listener.accept().await.unwrap().0, tokio::io::sink());
+        assert!(timeout(Duration::from_secs(60), tokio::io::copy(&mut stream, &mut sink)).await.is_ok());
     }
 
     #[tokio::test]

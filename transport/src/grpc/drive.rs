@@ -136,7 +136,9 @@ impl Driver {
         };
         let dialled = tokio::time::timeout(limit, async {
             // Nodes that know no hello know no encryption either.
-            if self.closed_hellos < CLOSED_HELLOS_MAX || self.tls.as_ref().is_some_and(|tls| !tls.may_fall_back()) {
+            let needs_tls = self.tls.as_ref().is_some_and(|tls| !tls.may_fall_back());
+            // A proxy closes connections too, and the next node behind it may belong to another cluster.
+            if self.closed_hellos < CLOSED_HELLOS_MAX || needs_tls || hello.cluster_id != 0 {
                 dial(address, &hello, &self.options, self.tls.as_ref()).await
             } else {
                 dial_older(address, &self.options).await

@@ -10,9 +10,9 @@
 //!
 //! Behind TLS the same passes through an encrypted stream, whose handshake names the protocol `nokv-raft`.
 //!
-//! Older nodes send no hello, and close each connection that begins with one: after a few of those the sender connects
-//! as they do, with `OLDER_PREFACE`. One closed connection proves nothing, since a node that stops closes its
-//! connections, too.
+//! Older nodes send no hello, and close each connection that begins with one: after a few of those a sender without a
+//! cluster id connects as they do, with `OLDER_PREFACE`. One closed connection proves nothing, since a node that stops
+//! closes its connections, too.
 
 use std::io;
 use std::time::Duration;

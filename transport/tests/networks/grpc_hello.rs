@@ -34,7 +34,7 @@ impl Porter {
 impl Doorkeeper for Porter {
     fn introduce(&self, to: StoreId) -> Result<Hello, String> {
         let (store_id, to_store_id) = (self.store.0, to.0);
-        Ok(Hello { store_id, to_store_id, process_id: self.process, ..Hello::default() })
+        Ok(Hello { cluster_id: 7, store_id, to_store_id, process_id: self.process, ..Hello::default() })
     }
 
     fn admit(&self, _: &Hello) -> Result<(), String> {
@@ -141,6 +141,26 @@ fn while_a_process_speaks_for_a_store_no_other_does() {
     while say(&rig, TWO, &process(8)).1 != 6 {
         rig.tick();
     }
+}
+
+#[test]
+fn a_member_of_a_cluster_never_connects_without_its_hello() {
+    let mut rig = GrpcRig::new();
+    rig.start(ONE);
+    Porter::of(&rig, ONE, 1);
+    let closing = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    rig.book.set(TWO, &closing.local_addr().unwrap().to_string()).unwrap();
+    let heard = std::thread::spawn(move || {
+        [[0; 8]; 5].map(|mut preface| {
+            closing.accept().unwrap().0.read_exact(&mut preface).unwrap();
+            preface
+        })
+    });
+    while !heard.is_finished() {
+        let _until_the_pause_ends = rig.network(ONE).send(TWO, message(ONE, TWO, 1));
+        rig.tick();
+    }
+    assert_eq!(heard.join().unwrap(), [*b"\0NoKV\0r2"; 5]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use crate::oracle::TimestampOracle;
 use crate::oracle::confirmations::Confirmations;
 use crate::oracle::network::NetworkOracle;
 use crate::placement::directory::PlacementDirectory;
-use crate::placement::link::PlacementLink;
+use crate::placement::link::{ClusterChoice, PlacementLink};
 use crate::placement::oracle::PlacementOracle;
 use crate::read::read_limit::ReadLimit;
 use crate::refusal::THIS_CLIENT;
@@ -177,7 +177,7 @@ impl Client {
     pub fn connect(topology: Topology, tso_url: &str, options: Options) -> Result<Self> {
         options.fault().map_or(Ok(()), Err)?;
         let oracle = NetworkOracle::new(tso_url)?.with_tls(options.identity());
-        let rpc = over_network(&options);
+        let rpc = over_network(&options, ClusterChoice::default());
         let directory = AskingDirectory::new(rpc.clone(), topology);
         Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
     }
@@ -190,7 +190,7 @@ impl Client {
     pub fn connect_to(addresses: impl IntoIterator<Item = String>, tso_url: &str, options: Options) -> Result<Self> {
         options.fault().map_or(Ok(()), Err)?;
         let oracle = NetworkOracle::new(tso_url)?.with_tls(options.identity());
-        let rpc = over_network(&options);
+        let rpc = over_network(&options, ClusterChoice::default());
         let directory = DiscoveringDirectory::new(rpc.clone(), addresses);
         Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
     }
@@ -226,9 +226,8 @@ impl Client {
             let reason = "a token requires a cluster with placement and TLS; omit the token".to_owned();
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         };
-        let cluster_id = link.cluster_id();
-        let link = PlacementLink::new(link.addresses()).with_tls(Some(tls.with_token(Some(token))));
-        link.is_of_cluster(cluster_id);
+        let link = PlacementLink::new(link.addresses()).with_cluster(link.cluster());
+        let link = link.with_tls(Some(tls.with_token(Some(token))));
         let options = Options { tls: None, token: None, seed: rand::random(), ..self.inner.options.clone() };
         Ok(Client { inner: Client::connect_to_placement(link, options).inner, pin: None, ..*self })
     }
@@ -255,7 +254,7 @@ impl Client {
     fn over_placement(link: PlacementLink, mut options: Options, fault: Option<InvalidInput>) -> Self {
         options.tls = options.tls.or_else(|| link.tls());
         let fault = fault.or_else(|| options.fault());
-        let rpc = over_network(&options);
+        let rpc = over_network(&options, link.cluster());
         let directory = PlacementDirectory::new(link.clone(), rpc.clone());
         Client::with_fault(rpc, Arc::new(PlacementOracle::new(link)), Arc::new(directory), options, fault)
     }
@@ -333,10 +332,10 @@ impl Client {
     }
 }
 
-fn over_network(options: &Options) -> Arc<dyn Rpc> {
+fn over_network(options: &Options, cluster: ClusterChoice) -> Arc<dyn Rpc> {
     match options.transport {
-        Transport::Unary => Arc::new(GrpcRpc::default().with_tls(options.identity())),
-        Transport::Stream => Arc::new(StreamRpc::default().with_tls(options.identity())),
+        Transport::Unary => Arc::new(GrpcRpc::default().with_tls(options.identity()).with_cluster(cluster)),
+        Transport::Stream => Arc::new(StreamRpc::default().with_tls(options.identity()).with_cluster(cluster)),
     }
 }
 

@@ -87,13 +87,16 @@ impl Refusal {
     }
 }
 
-/// The tagged reason, if a connection failed because no node will accept this client's credentials.
+/// The tagged reason, if a connection failed because no node will accept this client's credentials, or because
+/// its addresses belong to different clusters.
 ///
 /// The layers between the connection and the caller each put a prefix before `failure`, so this looks at all of it.
 /// It must not be given a text that may contain a key.
 pub(crate) fn rejected_credentials(failure: &str) -> Option<String> {
-    if let Some((before, after)) = failure.split_once(&errors::tag(ErrorCode::Unauthenticated, "")) {
-        return Some(errors::tag(ErrorCode::Unauthenticated, format_args!("{before}{after}")));
+    for code in [ErrorCode::Unauthenticated, ErrorCode::ClusterMismatch] {
+        if let Some((before, after)) = failure.split_once(&errors::tag(code, "")) {
+            return Some(errors::tag(code, format_args!("{before}{after}")));
+        }
     }
     let advice = match certificate_alert(failure)? {
         CertificateAlert::Expired => "this client's certificate has expired, or is not valid yet: make a new one",

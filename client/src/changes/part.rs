@@ -133,8 +133,8 @@ async fn recover(client: &Client, route: &Route, failure: Failure, budget: &mut 
     let store = route.peer.store_id;
     let verdict = match failure {
         Failure::Region(error) => {
-            budget.note(format!("store {store}: {}", error.message));
-            client.inner.router.region_failed(route, *error)
+            budget.note(route.describe(&error));
+            client.region_failed(route, *error)
         }
         Failure::Rpc(RpcError::Unimplemented(reason)) => {
             let version = client.cluster_version().await;

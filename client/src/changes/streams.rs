@@ -53,6 +53,8 @@ struct StoreStream {
 struct Subscribers {
     by_id: BTreeMap<u64, UnboundedSender<Delivery>>,
     last_id: u64,
+    /// Another store has answered. A new stream resolves the name again.
+    is_misdirected: bool,
     /// Why the stream has ended.
     ended: Option<RpcError>,
 }
@@ -122,7 +124,9 @@ impl Drop for StoreStream {
 impl Subscribers {
     /// A store of 0.3 is not asked again while it has subscriptions.
     fn takes_more(&self) -> bool {
-        matches!(self.ended, None | Some(RpcError::Unimplemented(_))) && self.by_id.len() < SUBSCRIPTIONS_MAX
+        matches!(self.ended, None | Some(RpcError::Unimplemented(_)))
+            && self.by_id.len() < SUBSCRIPTIONS_MAX
+            && !self.is_misdirected
     }
 }
 
@@ -147,7 +151,9 @@ impl Reader {
         }
         let mut subscribers = self.subscribers.lock();
         for FollowUpdate { id, response, code, message } in response.updates {
-            let is_last = response.as_ref().is_none_or(|response| response.region_error.is_some());
+            let error = response.as_ref().and_then(|response| response.region_error.as_ref());
+            subscribers.is_misdirected |= error.is_some_and(|error| error.store_not_match.is_some());
+            let is_last = response.is_none() || error.is_some();
             let response = response.ok_or_else(|| failure(&Status::new(code.into(), message)));
             let is_sent = subscribers.by_id.get(&id).is_some_and(|it| it.send((response, room.clone())).is_ok());
             if is_last || !is_sent {

@@ -1,29 +1,36 @@
 //! Discovery of placement's leader: the known nodes are asked, the result is kept until it fails, and the search starts
 //! anew then. One address of a cluster is enough: its response names the others, and the leader is asked for them again
-//! from time to time: all that were known at first may be gone one day. `failover.rs` leaves a leader that hangs.
+//! from time to time: all that were known at first may be gone one day.
+//!
+//! `members.rs` asks the nodes, `choice.rs` decides on the cluster, and `failover.rs` leaves a leader that hangs.
+//! `address.rs` parses addresses.
 
+mod address;
+mod choice;
 mod failover;
+mod members;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_percolator::Timestamp;
-use nokv_proto::errors;
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, RequestHeader, UpdateGcSafePointRequest};
 use nokv_transport::tls::Tls;
-use nokv_transport::{Carrier, Channel, Dialer, Patience};
+use nokv_transport::{Carrier, Channel, Dialer, Patience, Recipient};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
+use self::address::{HTTPS, has_scheme, host_and_port, names_a_port};
+pub use self::choice::ClusterChoice;
+use self::members::ask_all;
 use crate::error::InvalidInput;
 use crate::refusal::rejected_credentials;
-use crate::rpc::foreign_text::is_not_grpc;
-use crate::rpc::grpc::words;
+use crate::rpc::grpc::{never_left, words};
 
 /// Timeout for the response of one node that is asked for the leader.
 const QUESTION_MAX: Duration = Duration::from_secs(1);
@@ -39,6 +46,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const SEARCH_ENDED: &str = "nokv-search-ended";
 /// What a search says that did not come to its end.
 const ENDED: &str = "the search for the placement leader was interrupted";
+/// Follows an address that the user has not given.
+const ADVERTISED: &str = " (the leader's --advertise-addr; if you can reach only a forwarded port, use a gateway)";
 /// Interval at which the leader is asked for the members.
 const REFRESH: Duration = Duration::from_secs(3);
 /// The same while fewer than [`MEMBERS_ENOUGH`] are known. A growing cluster needs two seconds from the moment it lists
@@ -60,8 +69,8 @@ struct Known {
     members: BTreeSet<String>,
     /// Other nodes of the cluster, as they were reported last.
     stores: BTreeSet<String>,
-    /// Id of the cluster; 0 until a node has reported it. Nodes of another cluster are ignored from then on.
-    cluster_id: u64,
+    /// Once it is chosen, nodes of other clusters are ignored.
+    cluster: ClusterChoice,
     /// The highest recovery number seen. Nodes that report a lower one were lost, and are ignored.
     recovery_number: u64,
     leader: Option<PlacementLeader>,
@@ -84,7 +93,7 @@ impl Known {
     }
 
     fn expected(&self) -> Expected {
-        Expected { cluster_id: self.cluster_id, recovery_number: self.recovery_number }
+        Expected { cluster_id: self.cluster.id(), recovery_number: self.recovery_number }
     }
 
     fn take_in(&mut self, members: GetMembersResponse) {
@@ -131,6 +140,15 @@ pub struct PlacementLeader {
 }
 
 impl PlacementLeader {
+    /// The leader that `members` names. No other node executes its calls.
+    fn named_by(members: &GetMembersResponse, dialer: &Dialer) -> Result<Self, Status> {
+        let (address, cluster_id) =
+            leader_url(members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
+        let store_id = members.leader.as_ref().map_or(0, |leader| leader.member_id);
+        let channel = dialer.dial(&address, PATIENCE)?.to(Recipient { cluster_id, store_id });
+        Ok(Self { address: address.into(), cluster_id, channel })
+    }
+
     /// A gRPC client of the leader.
     pub fn client(&self) -> PdClient<Channel> {
         PdClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
@@ -185,14 +203,47 @@ impl PlacementLink {
         self.known.lock().dialer.clone()
     }
 
-    /// A channel to the store at HOST:PORT; see [`Dialer::dial`].
+    /// A channel to whoever answers at HOST:PORT; see [`Dialer::dial`].
     #[doc(hidden)]
     pub fn dial(&self, address: &str) -> Result<Channel, Status> {
         self.dialer().dial(address, Patience::STORE)
     }
 
+    /// The same to a store of this cluster; 0 = any. No other node executes its calls.
+    #[doc(hidden)]
+    pub fn dial_store(&self, store_id: u64, address: &str) -> Result<Channel, Status> {
+        Ok(self.dial(address)?.to(self.cluster().store(store_id)))
+    }
+
+    /// Its cluster.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> ClusterChoice {
+        self.known.lock().cluster.clone()
+    }
+
+    /// Shares the cluster with other links. Call it before the link is used.
+    #[doc(hidden)]
+    pub fn with_cluster(self, cluster: ClusterChoice) -> Self {
+        self.known.lock().cluster = cluster;
+        self
+    }
+
+    /// Adds the address to the error of a call that has not reached `leader`. The user may never have seen it.
+    #[doc(hidden)]
+    pub fn explain(&self, leader: &PlacementLeader, status: Status) -> Status {
+        if !(never_left(&status) || status.code() == Code::DeadlineExceeded) || Self::is_refused(&status) {
+            return status;
+        }
+        let advice = match self.known.lock().given.contains(&*leader.address) {
+            true => "",
+            false => ADVERTISED,
+        };
+        Status::new(status.code(), format!("{}: {}{advice}", leader.address, words(&status)))
+    }
+
     /// Fault of the known addresses, if there are any, and none of them can be one.
-    pub(crate) fn fault(&self) -> Option<InvalidInput> {
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<InvalidInput> {
         {
             let known = self.known.lock();
             if let (Some(address), None) = (&known.secure, &known.dialer.tls) {
@@ -208,13 +259,13 @@ impl PlacementLink {
     /// Ignores nodes of other clusters from now on; 0 = the id is not known yet.
     pub fn is_of_cluster(&self, cluster_id: u64) {
         if cluster_id != 0 {
-            self.known.lock().cluster_id = cluster_id;
+            self.known.lock().cluster.set(cluster_id);
         }
     }
 
     /// The id of the cluster; 0 until a node has reported it.
     pub(crate) fn cluster_id(&self) -> u64 {
-        self.known.lock().cluster_id
+        self.known.lock().cluster.id()
     }
 
     /// The highest recovery number that placement has reported; 0 if the cluster was never recovered.
@@ -306,7 +357,8 @@ impl PlacementLink {
         }
     }
 
-    /// True if the status is a permanent rejection of this client: permission denied, or not authenticated.
+    /// True if the status is a permanent rejection of this client: permission denied, not authenticated, or given
+    /// addresses of different clusters.
     #[must_use]
     pub fn is_refused(status: &Status) -> bool {
         Self::rejection(status).is_some()
@@ -318,6 +370,9 @@ impl PlacementLink {
     pub fn rejection(status: &Status) -> Option<String> {
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => Some(errors::of_status(status)),
+            Code::FailedPrecondition if errors::code_of(status.message()) == Some(ErrorCode::ClusterMismatch) => {
+                Some(status.message().to_owned())
+            }
             // The server sent it, and it may quote a key or a name.
             Code::InvalidArgument | Code::FailedPrecondition => None,
             _ => rejected_credentials(&words(status)),
@@ -347,13 +402,17 @@ impl PlacementLink {
                     Ok(Err(status)) if !may_have_moved(&status) => return Err(status),
                     Ok(Err(status)) => {
                         self.lost(&leader);
-                        status
+                        self.explain(&leader, status)
                     }
                     Err(_) => {
                         self.lost(&leader);
-                        Status::deadline_exceeded(format!("{}: request timed out", leader.address))
+                        self.explain(&leader, Status::deadline_exceeded("request timed out"))
                     }
                 },
+                // Somebody else has an address for now, and the own cluster has no leader.
+                Err(status) if status.code() == Code::FailedPrecondition && self.cluster_id() != 0 => {
+                    Status::unavailable(status.message())
+                }
                 Err(status) => status,
             };
             if tries >= TRIES || Self::is_refused(&failed) {
@@ -368,23 +427,27 @@ impl PlacementLink {
 /// Finds the leader of a link that is in use.
 async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     let gone = search_ended;
-    let (addresses, expected, dialer) = {
+    let (addresses, expected, dialer, cluster) = {
         let link = link.upgrade().ok_or_else(gone)?;
         let known = link.lock();
-        (known.addresses(), known.expected(), known.dialer.clone())
+        (known.addresses(), known.expected(), known.dialer.clone(), known.cluster.clone())
     };
     let found: Result<_, Status> = async {
-        let members = failover::ask_until_elected(&addresses, expected, &dialer).await?;
-        let (url, cluster_id) = leader_url(&members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
-        let channel = dialer.dial(&url, PATIENCE)?;
-        Ok((members, PlacementLeader { address: url.as_str().into(), cluster_id, channel }))
+        let members = match expected.cluster_id {
+            0 => cluster.ask_first(&addresses, expected, &dialer).await?,
+            _ => failover::ask_until_elected(&addresses, expected, &dialer).await?,
+        };
+        let leader = PlacementLeader::named_by(&members, &dialer)?;
+        if !cluster.settle(leader.cluster_id) {
+            return Err(Status::unavailable(format!("{} leads another cluster", leader.address)));
+        }
+        Ok((members, leader))
     }
     .await;
     let link = link.upgrade().ok_or_else(gone)?;
     let mut known = link.lock();
     known.search = None;
     let (members, leader) = found?;
-    known.cluster_id = leader.cluster_id;
     known.take_in(members);
     known.leader = Some(leader.clone());
     if !std::mem::replace(&mut known.is_kept_new, true) {
@@ -409,7 +472,7 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
         let answer = current_members(&link).await;
         let Some(known) = link.upgrade() else { return };
         let mut known = known.lock();
-        let leader = answer.as_ref().and_then(leader_url).filter(|(_, cluster_id)| *cluster_id == known.cluster_id);
+        let leader = answer.as_ref().and_then(leader_url).filter(|(_, cluster_id)| *cluster_id == known.cluster.id());
         has_failed = leader.is_none();
         let (Some(answer), Some((address, _))) = (answer, leader) else { continue };
         known.take_in(answer);
@@ -435,8 +498,11 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
         };
         match timeout(QUESTION_MAX, leader.client().get_members(GetMembersRequest::default())).await {
             Ok(Ok(answer)) if is_ours(answer.get_ref()) => return Some(answer.into_inner()),
-            Ok(Err(status)) if !may_have_moved(&status) => return None,
-            _ => {}
+            Ok(Err(status)) if may_have_moved(&status) && !Recipient::is_refusal(&status) => {}
+            Ok(Err(status)) if PlacementLink::is_refused(&status) => return None,
+            // Its name may stay the leader's, but this connection leads to somebody else.
+            Ok(_) => PlacementLink { known: link.upgrade()? }.lost(&leader),
+            Err(_) => {}
         }
     }
     ask_all(&addresses, expected, &dialer).await.ok()
@@ -447,52 +513,6 @@ pub(crate) fn may_have_moved(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled)
 }
 
-/// Asks every address for the members. A node that reports itself as the leader counts at once, a report about another
-/// only if there is no such node: it may not have heard yet of an election.
-async fn ask_all(
-    addresses: &BTreeSet<String>,
-    expected: Expected,
-    dialer: &Dialer,
-) -> Result<GetMembersResponse, Status> {
-    let mut answers: FuturesUnordered<_> = addresses.iter().map(|address| ask_one(address, dialer)).collect();
-    let mut failed = Status::unavailable("no node of the cluster is known");
-    let mut hearsay = None;
-    while let Some((address, answer)) = answers.next().await {
-        match answer {
-            Ok(members) => match leader_url(&members) {
-                Some((leader, cluster_id)) => match expected.check(address, cluster_id, &members) {
-                    Err(status) => failed = status,
-                    Ok(()) if leader == *address => return Ok(members),
-                    Ok(()) => hearsay = Some(members),
-                },
-                None => failed = Status::unavailable(format!("{address}: placement has no leader at the moment")),
-            },
-            // Others may be down, which would say less.
-            Err(_) if PlacementLink::is_refused(&failed) => {}
-            Err(status) => failed = Status::new(status.code(), format!("{address}: {}", words(&status))),
-        }
-    }
-    hearsay.ok_or(failed)
-}
-
-async fn ask_one<'a>(address: &'a str, dialer: &Dialer) -> (&'a str, Result<GetMembersResponse, Status>) {
-    let asking = async {
-        let mut client = PdClient::new(dialer.dial(address, PATIENCE)?);
-        let answer = client.get_members(GetMembersRequest::default()).await;
-        answer.map(Response::into_inner).map_err(or_no_grpc)
-    };
-    let late = |_| Err(Status::deadline_exceeded("request timed out"));
-    (address, timeout(QUESTION_MAX, asking).await.unwrap_or_else(late))
-}
-
-/// What answers with a page, as the status port does, has no gRPC status to give.
-fn or_no_grpc(status: Status) -> Status {
-    if !is_not_grpc(status.message()) {
-        return status;
-    }
-    Status::failed_precondition("not a gRPC endpoint; is it the status port?")
-}
-
 fn leader_url(members: &GetMembersResponse) -> Option<(String, u64)> {
     let cluster_id = members.header.as_ref().map_or(0, |header| header.cluster_id);
     let address = members.leader.as_ref().and_then(address_of)?;
@@ -501,26 +521,6 @@ fn leader_url(members: &GetMembersResponse) -> Option<(String, u64)> {
 
 fn address_of(member: &Member) -> Option<String> {
     member.client_urls.first().map(|url| host_and_port(url))
-}
-
-fn names_a_port(address: &str) -> bool {
-    let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'));
-    parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
-}
-
-const HTTP: &str = "http://";
-const HTTPS: &str = "https://";
-
-fn has_scheme(address: &str, scheme: &str) -> bool {
-    address.get(..scheme.len()).is_some_and(|found| found.eq_ignore_ascii_case(scheme))
-}
-
-/// An address as people write it, and as members name theirs, without what belongs to a URL.
-fn host_and_port(address: &str) -> String {
-    let address = address.trim();
-    let scheme = [HTTP, HTTPS].into_iter().find(|scheme| has_scheme(address, scheme)).map_or(0, str::len);
-    let address = address.get(scheme..).unwrap_or_default();
-    address.trim_end_matches('/').to_owned()
 }
 
 #[cfg(test)]
@@ -554,19 +554,6 @@ mod tests {
         // The next one begins anew.
         let next = link.leader();
         assert!(tokio::join!(next, listener.accept()).1.is_ok());
-    }
-
-    #[test]
-    fn addresses_are_taken_as_people_write_them() {
-        for written in [
-            "10.0.0.1:20160",
-            "http://10.0.0.1:20160",
-            "HTTP://10.0.0.1:20160/",
-            "https://10.0.0.1:20160",
-            " 10.0.0.1:20160\n",
-        ] {
-            assert_eq!(host_and_port(written), "10.0.0.1:20160", "{written:?}");
-        }
     }
 
     #[test]

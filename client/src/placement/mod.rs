@@ -3,7 +3,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `link.rs` | finds placement's leader, and fails over |
+//! | `link.rs` | chooses the cluster, finds placement's leader, and fails over |
 //! | `directory.rs`, `oracle.rs` | regions and stores; timestamps |
 //! | `version.rs` | the cluster version |
 

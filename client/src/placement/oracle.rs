@@ -183,7 +183,7 @@ impl LeaderWay {
                     Ok(stream) => (leader, stream),
                     Err(status) => {
                         self.link.lost(&leader);
-                        return Err(status);
+                        return Err(self.link.explain(&leader, status));
                     }
                 }
             }
@@ -200,7 +200,7 @@ impl LeaderWay {
             }
             Err(status) => {
                 self.link.lost(&leader);
-                Err(status)
+                Err(self.link.explain(&leader, status))
             }
         }
     }

@@ -19,12 +19,19 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct AskingDirectory {
     rpc: Arc<dyn Rpc>,
     topology: Topology,
+    cluster_id: u64,
 }
 
 impl AskingDirectory {
     /// A directory over the stores of `topology`. The topology's regions are used only when no store responds.
     pub fn new(rpc: Arc<dyn Rpc>, topology: Topology) -> Self {
-        AskingDirectory { rpc, topology }
+        AskingDirectory { rpc, topology, cluster_id: 0 }
+    }
+
+    /// Ignores stores of other clusters; 0 = none are ignored.
+    #[doc(hidden)]
+    pub fn in_cluster(self, cluster_id: u64) -> Self {
+        AskingDirectory { cluster_id, ..self }
     }
 }
 
@@ -32,7 +39,7 @@ impl RegionDirectory for AskingDirectory {
     fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
         Box::pin(async move {
             let addresses = self.topology.stores().map(|(_, address)| address);
-            match ask(self.rpc.as_ref(), 0, addresses, key).await {
+            match ask(self.rpc.as_ref(), self.cluster_id, addresses, key).await {
                 Some(found) => Ok(found),
                 None => Ok(self.topology.region(key).cloned()),
             }

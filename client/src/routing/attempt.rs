@@ -18,6 +18,7 @@ use super::leader_watch::LATE;
 use super::router::{Route, Verdict};
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::failpoints::KEEP_WRONG_CONNECTION;
 use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::rpc::RpcError;
@@ -65,7 +66,7 @@ impl Client {
                     return Ok(Some(response));
                 }
                 Some(error) => {
-                    budget.note(format!("store {}: {}", route.peer.store_id, error.message));
+                    budget.note(route.describe(&error));
                     Box::pin(self.region_refused(route, *error, nokv_history, budget)).await?
                 }
             },
@@ -83,7 +84,7 @@ impl Client {
                     RpcError::Unreachable(_) | RpcError::Disconnected(_) => budget.note_unreached(text),
                     _ => budget.note(text),
                 }
-                inner.router.rpc_failed(route, error)
+                self.rpc_failed(route, error)
             }
         };
         match verdict {
@@ -103,6 +104,22 @@ impl Client {
         }
     }
 
+    /// Learns from a request without a response. Another program at the store's address fails it in its own way.
+    pub(crate) fn rpc_failed(&self, route: &Route, error: RpcError) -> Verdict {
+        if route.cluster_id != 0 && matches!(error, RpcError::Unimplemented(_) | RpcError::Other(_)) {
+            self.inner.rpc.reconnect(&route.address);
+        }
+        self.inner.router.rpc_failed(route, error)
+    }
+
+    /// Learns from a region error.
+    pub(crate) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
+        if error.store_not_match.is_some() && !failpoint::is_on(KEEP_WRONG_CONNECTION) {
+            self.inner.rpc.reconnect(&route.address);
+        }
+        self.inner.router.region_failed(route, error)
+    }
+
     /// Learns from the region error of a request that has named `history`.
     async fn region_refused(
         &self,
@@ -117,7 +134,7 @@ impl Client {
         let router = &self.inner.router;
         let is_misrouted =
             error.region_not_found.is_some() || error.epoch_not_match.is_some() || error.key_not_in_region.is_some();
-        let verdict = router.region_failed(route, error);
+        let verdict = self.region_failed(route, error);
         if is_misrouted && router.has_placement() && budget.elapsed() >= MISROUTED_MAX {
             // Old disks bring older epochs back, which the cache rejects. A timestamp would tell the history too, but
             // an incomplete standby has none.

@@ -40,6 +40,14 @@ pub(crate) struct Route {
 }
 
 impl Route {
+    /// The text of a region error, with the address if that is at fault.
+    pub(crate) fn describe(&self, error: &errorpb::Error) -> String {
+        match error.store_not_match {
+            Some(_) => format!("store {} at {}: {}", self.peer.store_id, self.address, error.message),
+            None => format!("store {}: {}", self.peer.store_id, error.message),
+        }
+    }
+
     /// Request context for the store.
     pub(crate) fn context(&self) -> kvrpcpb::Context {
         kvrpcpb::Context {
@@ -233,6 +241,11 @@ impl Router {
     /// Learns from a request without a response.
     pub(crate) fn rpc_failed(&self, route: &Route, error: RpcError) -> Verdict {
         let may_have_run = error.may_have_run();
+        if route.cluster_id != 0 && matches!(error, RpcError::Unimplemented(_)) {
+            // It may be no store at all, so the next operation asks placement.
+            self.regions.lock().forget(&route.region);
+            self.forget_address(route.peer.store_id);
+        }
         if error.is_final() {
             let (address, reason) = (route.address.to_string(), error.to_string());
             let error = match error {

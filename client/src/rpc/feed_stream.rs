@@ -10,6 +10,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use nokv_proto::nokvpb::change_feed_client::ChangeFeedClient;
 use nokv_proto::nokvpb::store_feed_client::StoreFeedClient;
 use nokv_proto::nokvpb::{FollowRequest, SubscribeRequest};
+use nokv_transport::Recipient;
 use nokv_transport::buffered::connect_lazy;
 use nokv_transport::tls::Tls;
 use nokv_transport::unary::UnaryChannel;
@@ -25,11 +26,17 @@ const STREAMS_MAX: usize = 1_024;
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// One stream for all `requests`.
-pub(super) fn follow(options: &GrpcOptions, tls: Option<Tls>, address: &str, requests: FollowRequests) -> FollowStream {
+pub(super) fn follow(
+    options: &GrpcOptions,
+    tls: Option<Tls>,
+    recipient: Recipient,
+    address: &str,
+    requests: FollowRequests,
+) -> FollowStream {
     let (endpoint, connect_timeout) = (options.endpoint(address), options.times.connect_timeout);
     let requests = Requests(requests);
     let opened = stream::once(async move {
-        let channel = connect_lazy(&endpoint?, connect_timeout, tls.as_ref());
+        let channel = connect_lazy(&endpoint?, connect_timeout, tls.as_ref()).to(recipient);
         let mut client = StoreFeedClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = client.follow(requests).await.map_err(|status| classify(&status))?.into_inner();
         Ok::<_, RpcError>(responses.map_err(move |status| {
@@ -75,6 +82,10 @@ impl FeedChannels {
             }))
         });
         opened.try_flatten().boxed()
+    }
+
+    pub(super) fn retire(&self, address: &str) {
+        self.0.lock().retain(|(known, _), _| known != address);
     }
 
     fn channel(

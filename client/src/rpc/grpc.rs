@@ -1,7 +1,6 @@
 //! The stores over gRPC: a connection or a few each, made when first needed, watched by HTTP/2 pings. Each failure
 //! shows if the request can have been executed.
 
-use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -12,16 +11,18 @@ use nokv_proto::nokvpb::standby_client::StandbyClient;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::tinykvpb::tiny_kv_client::TinyKvClient;
 use nokv_proto::{kvrpcpb, nokvpb};
+use nokv_transport::Recipient;
 use nokv_transport::tls::Tls;
 use nokv_transport::unary::{ConnectionTimes, UnaryChannel};
-use parking_lot::Mutex;
 use tonic::transport::Endpoint;
 use tonic::{Code, ConnectError, Request, Response, Status};
 
+use super::connections::Connections;
 use super::feed_stream::{self, FeedChannels};
 use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
-use crate::rpc::{CLUSTER_ID_HEADER, FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError, unserved};
+use crate::placement::link::ClusterChoice;
+use crate::rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError, unserved};
 
 /// Options of connections.
 #[derive(Clone, Debug)]
@@ -65,7 +66,8 @@ impl GrpcOptions {
 pub struct GrpcRpc {
     options: GrpcOptions,
     pub(crate) tls: Option<Tls>,
-    pools: Mutex<BTreeMap<String, Arc<Pool>>>,
+    cluster: ClusterChoice,
+    pools: Connections<Pool>,
     feeds: FeedChannels,
 }
 
@@ -85,12 +87,23 @@ const UNSERVED: u8 = 2;
 impl GrpcRpc {
     /// A network with these `options`. No connection is made yet.
     pub fn new(options: GrpcOptions) -> Self {
-        GrpcRpc { options, tls: None, pools: Mutex::default(), feeds: FeedChannels::default() }
+        GrpcRpc { options, ..GrpcRpc::default() }
     }
 
     /// Enables TLS if an identity is given.
     pub fn with_tls(self, tls: Option<Tls>) -> Self {
         GrpcRpc { tls, ..self }
+    }
+
+    /// Has nodes of other clusters refuse its connections, before they look at credentials that they do not know.
+    #[doc(hidden)]
+    pub fn with_cluster(self, cluster: ClusterChoice) -> Self {
+        GrpcRpc { cluster, ..self }
+    }
+
+    /// Any store of the cluster: the context of each request says which.
+    pub(super) fn recipient(&self) -> Recipient {
+        self.cluster.store(0)
     }
 
     /// The next connection to `address` in turn. A broken one reconnects by itself with its next request.
@@ -99,19 +112,13 @@ impl GrpcRpc {
     }
 
     fn pool(&self, address: &str) -> Result<Arc<Pool>, RpcError> {
-        let mut pools = self.pools.lock();
-        if let Some(pool) = pools.get(address) {
-            return Ok(pool.clone());
-        }
-        let pool = Arc::new(self.dial(address)?);
-        pools.insert(address.to_owned(), pool.clone());
-        Ok(pool)
+        self.pools.get(address, self.recipient(), || self.dial(address))
     }
 
     fn dial(&self, address: &str) -> Result<Pool, RpcError> {
         let endpoint = self.options.endpoint(address)?;
         let authority = endpoint.uri().authority().map_or(address, |authority| authority.as_str());
-        let channel = || UnaryChannel::by(authority, self.options.times, self.tls.as_ref());
+        let channel = || UnaryChannel::to(self.recipient(), authority, self.options.times, self.tls.as_ref());
         let channels: Result<_, _> = (0..self.options.connections_per_store.max(1)).map(|_| channel()).collect();
         let channels = channels.map_err(|error| RpcError::Unreachable(format!("{address}: {error}")))?;
         Ok(Pool { channels, turn: AtomicUsize::new(0), tikv: AtomicU8::new(NOT_KNOWN) })
@@ -130,7 +137,7 @@ impl Pool {
 pub(crate) fn classify(status: &Status) -> RpcError {
     let message = status.message().to_owned();
     if never_left(status) {
-        return RpcError::Unreachable(innermost(status));
+        return RpcError::Unreachable(words(status));
     }
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
@@ -148,9 +155,10 @@ pub(crate) fn classify(status: &Status) -> RpcError {
     }
 }
 
-/// True if the request failed because there was no connection to send it over.
-fn never_left(status: &Status) -> bool {
-    causes(status).any(|cause| cause.is::<ConnectError>() || certificate_alert(&cause.to_string()).is_some())
+/// True if the request failed because there was no connection to its recipient.
+pub(crate) fn never_left(status: &Status) -> bool {
+    Recipient::is_refusal(status)
+        || causes(status).any(|cause| cause.is::<ConnectError>() || certificate_alert(&cause.to_string()).is_some())
 }
 
 /// Text of the first cause: the errors around it only say that something failed.
@@ -189,7 +197,12 @@ macro_rules! forward {
             })*
 
             fn follow(&self, address: &str, requests: FollowRequests) -> FollowStream {
-                feed_stream::follow(&self.options, self.tls.clone(), address, requests)
+                feed_stream::follow(&self.options, self.tls.clone(), self.recipient(), address, requests)
+            }
+
+            fn reconnect(&self, address: &str) {
+                self.pools.retire(address);
+                self.feeds.retire(address);
             }
 
             fn subscribe(&self, address: &str, feed: u64, request: nokvpb::SubscribeRequest) -> FeedStream {
@@ -212,7 +225,7 @@ macro_rules! forward {
             ) -> Reply<'a, nokvpb::RegionAtResponse> {
                 Box::pin(async move {
                     let mut request = Request::new(request);
-                    request.metadata_mut().insert(CLUSTER_ID_HEADER, cluster_id.into());
+                    request.metadata_mut().insert(Recipient::CLUSTER_HEADER, cluster_id.into());
                     let answer = AdminClient::new(self.channel(address)?).region_at(request).await;
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })

@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `grpc.rs`, `tinykv_compat.rs` | one gRPC call for each request; stores that serve only TinyKv |
 //! | `stream_rpc.rs`, `stream_link.rs`, `stream_drive.rs`, `stream_call.rs` | many requests on one stream |
+//! | `connections.rs` | connections by address |
 //! | `foreign_text.rs` | errors of TLS and HTTP/2 that arrive as text only |
 //! | `feed_stream.rs` | streams of changes |
 //! | `near_store.rs` | a store in the same process |
 
+mod connections;
 pub(crate) mod feed_stream;
 pub(crate) mod foreign_text;
 pub(crate) mod grpc;
@@ -27,9 +29,6 @@ use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 
 /// The future of a response.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
-
-/// The metadata key under which a call without a context names its cluster.
-pub const CLUSTER_ID_HEADER: &str = "nokv-cluster-id";
 
 /// The responses of a change feed in one region.
 pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcError>>;
@@ -221,6 +220,10 @@ pub trait Rpc: Send + Sync + 'static {
     fn subscribe(&self, _address: &str, _feed: u64, _request: nokvpb::SubscribeRequest) -> FeedStream {
         Box::pin(stream::iter([Err(RpcError::Refused("the store does not support the change feed".to_owned()))]))
     }
+
+    /// Called when somebody else than the store seems to answer at `address`. Later requests use a new connection.
+    #[doc(hidden)]
+    fn reconnect(&self, _address: &str) {}
 
     /// Streams the changes of many regions, on a connection of its own. Without it, [`Rpc::subscribe`] is used.
     #[doc(hidden)]

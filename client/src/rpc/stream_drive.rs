@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_proto::tikvpb::tikv_client::TikvClient;
-use nokv_transport::buffered;
 use nokv_transport::tls::Tls;
+use nokv_transport::{Recipient, buffered};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
@@ -24,6 +24,7 @@ const FRAME_ROOM_BYTES: usize = 2 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Driver {
     pub(crate) endpoint: Endpoint,
+    pub(crate) recipient: Recipient,
     pub(crate) tls: Option<Tls>,
     pub(crate) connect_timeout: Duration,
     /// Maximum size of a response in bytes.
@@ -38,7 +39,7 @@ pub(crate) struct Driver {
 
 /// Reason for the end of a stream.
 enum End {
-    /// It could not be opened. Nothing was sent.
+    /// It could not be opened. Nothing was executed.
     Unreachable(String),
     /// The store does not know the call.
     Unserved,
@@ -77,7 +78,7 @@ impl Driver {
 
     async fn one_stream(&self, link: &Arc<Link>) -> End {
         let channel = match buffered::connect_by(&self.endpoint, self.connect_timeout, self.tls.as_ref()).await {
-            Ok(channel) => channel,
+            Ok(channel) => channel.to(self.recipient),
             Err(error) => return End::Unreachable(innermost(&error)),
         };
         let mut client = TikvClient::new(channel)
@@ -87,6 +88,7 @@ impl Driver {
         let mut answers = match client.batch_commands(link.begin()).await {
             Ok(answers) => answers.into_inner(),
             Err(status) if status.code() == Code::Unimplemented => return End::Unserved,
+            Err(status) if Recipient::is_refusal(&status) => return End::Unreachable(failure(&status)),
             Err(status) => return End::Lost { reason: failure(&status), answered },
         };
         link.taken();

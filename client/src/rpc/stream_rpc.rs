@@ -2,21 +2,21 @@
 //! call of its own, and all requests that are queued while a frame is on its way are the next frame. A store that does
 //! not support such streams is asked by unary calls.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nokv_proto::{kvrpcpb, nokvpb};
 use nokv_transport::tls::Tls;
-use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+use super::connections::Connections;
 use super::grpc::{GrpcOptions, GrpcRpc};
 use super::near_store::{self, NearStore};
 use super::stream_call::Streamed;
 use super::stream_drive::Driver;
 use super::stream_link::{Link, LinkBounds, Lost, STOPPED};
+use crate::placement::link::ClusterChoice;
 use crate::rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError};
 
 /// Options of streams.
@@ -61,7 +61,7 @@ impl Default for StreamOptions {
 pub struct StreamRpc {
     options: StreamOptions,
     unary: GrpcRpc,
-    stores: Mutex<BTreeMap<String, Arc<Store>>>,
+    stores: Connections<Store>,
     /// The store of this process, by its address.
     near: Option<(String, Arc<dyn NearStore>)>,
 }
@@ -76,7 +76,7 @@ struct Store {
 impl StreamRpc {
     /// A network with these `options`. No connection is made yet.
     pub fn new(options: StreamOptions) -> Self {
-        StreamRpc { unary: GrpcRpc::new(options.grpc.clone()), options, stores: Mutex::default(), near: None }
+        StreamRpc { unary: GrpcRpc::new(options.grpc.clone()), options, stores: Connections::default(), near: None }
     }
 
     /// Enables TLS if an identity is given.
@@ -90,14 +90,9 @@ impl StreamRpc {
         StreamRpc { near: Some((address, store)), ..self }
     }
 
-    /// The next stream to `address` in turn.
-    fn link(&self, address: &str) -> Result<Arc<Link>, RpcError> {
-        let mut stores = self.stores.lock();
-        if !stores.contains_key(address) {
-            stores.insert(address.to_owned(), Arc::new(self.open(address)?));
-        }
-        let link = stores.get(address).and_then(|store| store.next());
-        link.ok_or_else(|| RpcError::Unreachable("no stream is configured".to_owned()))
+    /// See [`GrpcRpc::with_cluster`].
+    pub(crate) fn with_cluster(self, cluster: ClusterChoice) -> Self {
+        StreamRpc { unary: self.unary.with_cluster(cluster), ..self }
     }
 
     fn open(&self, address: &str) -> Result<Store, RpcError> {
@@ -110,6 +105,7 @@ impl StreamRpc {
         };
         let driver = Driver {
             endpoint: grpc.endpoint(address)?,
+            recipient: self.unary.recipient(),
             tls: self.unary.tls.clone(),
             connect_timeout: grpc.times.connect_timeout,
             answer_bytes_max: grpc.answer_bytes_max,
@@ -133,9 +129,11 @@ impl Default for StreamRpc {
 }
 
 impl Store {
-    fn next(&self) -> Option<Arc<Link>> {
+    /// The next stream in turn.
+    fn next(&self) -> Result<&Link, RpcError> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        self.streams.get(turn % self.streams.len().max(1)).map(|(link, _)| link.clone())
+        let link = self.streams.get(turn % self.streams.len().max(1)).map(|(link, _)| &**link);
+        link.ok_or_else(|| RpcError::Unreachable("no stream is configured".to_owned()))
     }
 }
 
@@ -158,6 +156,11 @@ macro_rules! stream {
 
             fn subscribe(&self, address: &str, feed: u64, request: nokvpb::SubscribeRequest) -> FeedStream {
                 self.unary.subscribe(address, feed, request)
+            }
+
+            fn reconnect(&self, address: &str) {
+                self.stores.retire(address);
+                self.unary.reconnect(address);
             }
 
             // Seldom, and each on its own.
@@ -186,7 +189,8 @@ macro_rules! stream {
                     if let Some((_, store)) = self.near.as_ref().filter(|(near, _)| near == address) {
                         return near_store::ask(store.as_ref(), request).await;
                     }
-                    let link = self.link(address)?;
+                    let store = self.stores.get(address, self.unary.recipient(), || self.open(address))?;
+                    let link = store.next()?;
                     if link.is_unserved() {
                         return self.unary.$method(address, request).await;
                     }

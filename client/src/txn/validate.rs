@@ -36,6 +36,8 @@ pub mod failpoints {
     pub const FEED_IGNORES_HISTORY: &str = "client: a feed ignores histories";
     /// Of consecutive updates of one subscription, only one is delivered.
     pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
+    /// A connection is kept after another store has answered on it.
+    pub const KEEP_WRONG_CONNECTION: &str = "client: keep a connection to the wrong store";
     /// Only single keys are validated.
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
     /// Validation reads the newest versions, which does not raise `max_ts`.

@@ -70,6 +70,8 @@ codes! {
         "Send the request to the primary cluster";
     StoreIdTaken, "store_id_taken", "The store id belongs to another data directory",
         "Use that directory, or join with an empty one";
+    ClusterMismatch, "cluster_mismatch", "The client's addresses belong to different clusters",
+        "Specify addresses of one cluster";
     Refused, "refused", "The request was rejected for another reason", "Do what the message says";
     Protocol, "protocol", "A response violates the protocol", "Report it as a bug";
 }

@@ -64,7 +64,9 @@ impl ClientLink {
     pub fn placement_link(self: &Arc<Self>) -> Option<PlacementLink> {
         let placement = self.world.options.placement.as_ref()?;
         let addresses = placement.all_slots().iter().map(|slot| placement.address(slot.store));
-        Some(PlacementLink::new(addresses).with_carrier(self.clone()))
+        let link = PlacementLink::new(addresses).with_carrier(self.clone());
+        link.is_of_cluster(self.world.cluster_id());
+        Some(link)
     }
 
     fn node_at(&self, address: &str, path: &str) -> Option<(Arc<World>, StoreId)> {

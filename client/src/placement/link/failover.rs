@@ -53,11 +53,11 @@ impl PlacementLink {
         }
         others.remove(&*late.address);
         let expected = Expected { cluster_id: late.cluster_id, recovery_number };
-        let (address, members) = elected(&others, expected, &dialer).await;
-        let Ok(channel) = dialer.dial(address, PATIENCE) else { return };
+        let (_, members) = elected(&others, expected, &dialer).await;
+        let Ok(leader) = PlacementLeader::named_by(&members, &dialer) else { return };
         let mut known = self.known.lock();
         known.take_in(members);
-        known.leader = Some(PlacementLeader { address: address.into(), cluster_id: late.cluster_id, channel });
+        known.leader = Some(leader);
     }
 }
 

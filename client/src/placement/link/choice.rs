@@ -1,0 +1,198 @@
+//! Which cluster a link belongs to. The first search decides it for good, so that search hears all addresses, and
+//! chooses none if they disagree.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use nokv_proto::errors::{self, ErrorCode};
+use nokv_proto::nokvpb::DescribeRequest;
+use nokv_proto::nokvpb::formation_client::FormationClient;
+use nokv_proto::pdpb::GetMembersResponse;
+use nokv_transport::{Dialer, Recipient};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::Status;
+
+use super::members::{Answer, ask_one, most_telling, no_address};
+use super::{Expected, PlacementLink, QUESTION_MAX, REFRESH, address_of};
+
+/// How long after the first response the others are awaited.
+const GRACE: Duration = Duration::from_millis(500);
+/// The same if that response lists all of them as members: another cluster there would be the intruder.
+const GRACE_OF_MEMBERS: Duration = Duration::from_millis(200);
+
+/// The cluster of some links. Clones share it, so that the links of one program never lead to two clusters.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct ClusterChoice(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    id: AtomicU64,
+    /// Set for a server, with the name that its cluster must have, if any.
+    server: OnceLock<Option<String>>,
+}
+
+impl ClusterChoice {
+    /// The id of the cluster; 0 until it is chosen.
+    pub fn id(&self) -> u64 {
+        self.0.id.load(Ordering::Relaxed)
+    }
+
+    /// A store of the cluster; 0 = any.
+    pub fn store(&self, store_id: u64) -> Recipient {
+        Recipient { cluster_id: self.id(), store_id }
+    }
+
+    /// For a server, which starts unattended while names may be stale: a doubt makes it wait, and does not fail it.
+    /// With a `name`, it ignores nodes that have another `--cluster-name`.
+    pub fn wait_until_certain(&self, name: Option<String>) {
+        self.0.server.get_or_init(|| name);
+    }
+
+    pub(super) fn set(&self, id: u64) {
+        self.0.id.store(id, Ordering::Relaxed);
+    }
+
+    /// Chooses cluster `id`. False if another one was chosen before.
+    pub(super) fn settle(&self, id: u64) -> bool {
+        self.0.id.compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed).is_ok() || self.id() == id
+    }
+
+    fn name(&self) -> Option<&str> {
+        self.0.server.get()?.as_deref()
+    }
+
+    /// The members of the one cluster that answers at `addresses`.
+    pub(super) async fn ask_first(
+        &self,
+        addresses: &BTreeSet<String>,
+        expected: Expected,
+        dialer: &Dialer,
+    ) -> Result<GetMembersResponse, Status> {
+        let ask = |address| ask_one(address, expected, self.name(), dialer);
+        let mut asked: FuturesUnordered<_> = addresses.iter().map(String::as_str).map(ask).collect();
+        let mut failed = None;
+        let first = loop {
+            match asked.next().await {
+                Some(Ok(answer)) => break answer,
+                Some(Err(status)) => failed = Some(most_telling(failed, status)),
+                None => return Err(failed.unwrap_or_else(no_address)),
+            }
+        };
+        let deadline = Instant::now() + if addresses.is_subset(&listed(&first)) { GRACE_OF_MEMBERS } else { GRACE };
+        let mut others = Vec::new();
+        while let Ok(Some(answer)) = timeout_at(deadline, asked.next()).await {
+            others.extend(answer.ok());
+        }
+        self.check(addresses, &first, &others)?;
+        let newer = |best: &Answer<'_>, it: &Answer<'_>| {
+            (it.members.nokv_recovery_number, it.leads) > (best.members.nokv_recovery_number, best.leads)
+        };
+        Ok(others.into_iter().fold(first, |best, it| if newer(&best, &it) { it } else { best }).members)
+    }
+
+    fn check(&self, addresses: &BTreeSet<String>, first: &Answer<'_>, others: &[Answer<'_>]) -> Result<(), Status> {
+        let is_server = self.0.server.get().is_some();
+        if let Some(other) = others.iter().find(|it| it.cluster_id != first.cluster_id) {
+            let text = format!(
+                "the addresses belong to different clusters: {} to cluster {}, {} to cluster {}",
+                first.address, first.cluster_id, other.address, other.cluster_id
+            );
+            return Err(match is_server {
+                true => Status::unavailable(text),
+                false => Status::failed_precondition(errors::tag(ErrorCode::ClusterMismatch, text)),
+            });
+        }
+        // A name that its cluster does not know is an alias, or it is stale. Most of a list is not stale at once.
+        let is_vouched = |it: &Answer<'_>| !can_be_stale(it.address) || !addresses.is_disjoint(&listed(it));
+        let is_certain =
+            is_vouched(first) || others.iter().any(is_vouched) || 2 * (others.len() + 1) >= addresses.len();
+        if is_server && self.name().is_none() && !is_certain {
+            return Err(Status::unavailable(format!(
+                "most addresses do not answer, and cluster {} at {} does not advertise that name, which may be stale; \
+                 wait for the other nodes, or specify advertised addresses or --cluster-name",
+                first.cluster_id, first.address
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl PlacementLink {
+    /// For a client of a topology file, which does not search for placement: waits until most of the addresses report
+    /// one cluster id, and chooses it. Static stores agree on their id some time after they start.
+    #[doc(hidden)]
+    pub async fn choose_by_majority(self) {
+        let (addresses, cluster) = (self.addresses(), self.cluster());
+        loop {
+            let ids = join_all(addresses.iter().map(|address| self.cluster_at(address))).await;
+            let is_common = |id: &u64| 2 * ids.iter().filter(|it| **it == Some(*id)).count() > ids.len();
+            if let Some(id) = ids.iter().flatten().copied().find(is_common) {
+                cluster.settle(id);
+                return;
+            }
+            sleep(REFRESH).await;
+        }
+    }
+
+    async fn cluster_at(&self, address: &str) -> Option<u64> {
+        let mut client = FormationClient::new(self.dial(address).ok()?);
+        let described = timeout(QUESTION_MAX, client.describe(DescribeRequest::default())).await.ok()?.ok()?;
+        Some(described.get_ref().cluster_id).filter(|id| *id != 0)
+    }
+}
+
+fn listed(answer: &Answer<'_>) -> BTreeSet<String> {
+    answer.members.members.iter().filter_map(address_of).collect()
+}
+
+fn can_be_stale(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_proto::pdpb::Member;
+    use tonic::Code;
+
+    use super::*;
+
+    /// Cluster 7 advertises `a:1`, and cluster 8 `x:1`.
+    fn check(is_server: bool, given: &str, answers: &[(&str, u64)]) -> Result<(), Code> {
+        let choice = ClusterChoice::default();
+        if is_server {
+            choice.wait_until_certain(None);
+        }
+        let mut answers = answers.iter().map(|&(address, cluster_id)| {
+            let client_urls = vec![if cluster_id == 7 { "http://a:1" } else { "http://x:1" }.to_owned()];
+            let members = vec![Member { client_urls, ..Member::default() }];
+            Answer { address, cluster_id, leads: false, members: GetMembersResponse { members, ..Default::default() } }
+        });
+        let (given, first) = (given.split(',').map(str::to_owned).collect(), answers.next().unwrap());
+        choice.check(&given, &first, &Vec::from_iter(answers)).map_err(|status| status.code())
+    }
+
+    #[test]
+    fn a_server_waits_while_a_name_may_lead_to_another_cluster() {
+        let all = "a:1,b:1,c:1";
+        assert_eq!(check(true, all, &[("b:1", 8)]), Err(Code::Unavailable));
+        assert_eq!(check(true, all, &[("b:1", 8), ("a:1", 7)]), Err(Code::Unavailable));
+        assert_eq!(check(false, all, &[("b:1", 8), ("a:1", 7)]), Err(Code::FailedPrecondition));
+        assert_eq!(check(true, all, &[("b:1", 7)]), Ok(()), "one node of its own is enough");
+        assert_eq!(check(true, all, &[("b:1", 8), ("c:1", 8)]), Ok(()), "aliases");
+        assert_eq!(check(true, "service:1", &[("service:1", 8)]), Ok(()));
+        assert_eq!(check(true, "a:1,b:1,127.0.0.1:1", &[("127.0.0.1:1", 8)]), Ok(()));
+        assert_eq!(check(false, all, &[("b:1", 8)]), Ok(()));
+    }
+
+    #[test]
+    fn of_two_searches_the_first_chooses() {
+        let choice = ClusterChoice::default();
+        assert_eq!([7, 8, 7].map(|id| choice.clone().settle(id)), [true, false, true]);
+    }
+}

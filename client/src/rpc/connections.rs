@@ -1,0 +1,56 @@
+//! Connections to stores, by address. One at which the wrong party has answered is retired: its requests finish, and
+//! the next request dials, which resolves the name again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_transport::Recipient;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::RpcError;
+
+/// A younger connection is not retired. Many requests fail at once, and a name stays wrong for a while.
+const AGE_MIN: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(super) struct Connections<T>(Mutex<BTreeMap<String, Entry<T>>>);
+
+#[derive(Debug)]
+struct Entry<T> {
+    connection: Arc<T>,
+    /// It changes once, if the cluster's id is learned late.
+    recipient: Recipient,
+    opened: Instant,
+}
+
+impl<T> Default for Connections<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T> Connections<T> {
+    pub(super) fn get(
+        &self,
+        address: &str,
+        recipient: Recipient,
+        open: impl FnOnce() -> Result<T, RpcError>,
+    ) -> Result<Arc<T>, RpcError> {
+        let mut all = self.0.lock();
+        if let Some(known) = all.get(address).filter(|known| known.recipient == recipient) {
+            return Ok(known.connection.clone());
+        }
+        let connection = Arc::new(open()?);
+        all.insert(address.to_owned(), Entry { connection: connection.clone(), recipient, opened: Instant::now() });
+        Ok(connection)
+    }
+
+    pub(super) fn retire(&self, address: &str) {
+        let mut all = self.0.lock();
+        if all.get(address).is_some_and(|known| known.opened.elapsed() >= AGE_MIN) {
+            all.remove(address);
+        }
+    }
+}

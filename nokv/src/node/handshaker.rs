@@ -152,7 +152,9 @@ impl<E: Engine> Handshaker<E> {
         for (answer, address) in join_all(asked).await {
             // What cannot be kept now comes again.
             let Some(answer) = answer.filter(|answer| self.handshake.hear(answer).unwrap_or(false)) else { continue };
-            reached.push((StoreId(answer.store_id), address));
+            if self.handshake.is_home(&answer, &address) {
+                reached.push((StoreId(answer.store_id), address));
+            }
             answers.push(answer);
         }
         self.handshake.were_reached(&reached);

@@ -58,7 +58,8 @@ impl NodeDirectory {
         }
         let stores = self.book.entries().into_iter().map(|(store, address)| (store.0, address.to_string()));
         let topology = Topology::new(stores, []).map_err(|error| DirectoryError(error.to_string()))?;
-        AskingDirectory::new(self.rpc.clone(), topology).region(key).await
+        let cluster_id = self.placement().map_or(0, |link| link.cluster().id());
+        AskingDirectory::new(self.rpc.clone(), topology).in_cluster(cluster_id).region(key).await
     }
 }
 

@@ -58,7 +58,7 @@ impl<E: Engine> Uploaders for LiveUploaders<E> {
             let address =
                 self.placement.read_state(|state| Some(state.store(StoreId(store))?.store.address.clone()))?;
             let address = address.ok_or_else(|| Status::unavailable("the store was removed"))?;
-            let channel = self.placement.link().dial(&address)?;
+            let channel = self.placement.link().dial_store(store, &address)?;
             let mut client = LogExportClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
             let responses = client.export_log(stream::iter([first]).chain(rest)).boxed();
             Ok(responses.await?.into_inner().boxed())

@@ -219,7 +219,7 @@ impl<E: Engine> Owner<'_, E> {
     }
 
     async fn ask(&self, store: u64, address: String, probe: String) -> Result<()> {
-        let Ok(channel) = self.placement.link().dial(&address) else { return Ok(()) };
+        let Ok(channel) = self.placement.link().dial_store(store, &address) else { return Ok(()) };
         let (cluster_id, location) = (self.placement.cluster_id(), self.location.to_owned());
         let request = ExportRangeRequest { cluster_id, location, probe, ..ExportRangeRequest::default() };
         match timeout(PROBE_WAIT, BackupClient::new(channel).export_range(request)).await {

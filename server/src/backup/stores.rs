@@ -19,9 +19,9 @@ pub(crate) struct Route {
     pub(crate) channel: Channel,
 }
 
-/// Connections to stores, by address.
+/// Connections to stores, by id and address.
 #[derive(Default)]
-pub(crate) struct Stores(Mutex<BTreeMap<String, Channel>>);
+pub(crate) struct Stores(Mutex<BTreeMap<(u64, String), Channel>>);
 
 impl Stores {
     /// The route to the region at `key`; `None` until it has reported from a store with a valid address.
@@ -33,16 +33,24 @@ impl Stores {
     ) -> Result<Option<Route>, PlacementError> {
         let found = placement.read_state(|state| choose(state, key, failures))?;
         Ok(found.and_then(|(region_id, store, address)| {
-            Some(Route { region_id, store, channel: self.channel(&placement.link(), &address)? })
+            if failures > 0 {
+                self.forget(store.0, &address);
+            }
+            Some(Route { region_id, store, channel: self.channel(&placement.link(), store.0, &address)? })
         }))
     }
 
-    /// `None` if the address is invalid.
-    pub(crate) fn channel(&self, link: &PlacementLink, address: &str) -> Option<Channel> {
-        let mut channels = self.0.lock();
-        let channel = channels.get(address).cloned().or_else(|| link.dial(address).ok())?;
-        channels.insert(address.to_owned(), channel.clone());
+    /// `None` if the address is invalid. A `store` of 0 is any store of the cluster.
+    pub(crate) fn channel(&self, link: &PlacementLink, store: u64, address: &str) -> Option<Channel> {
+        let (mut channels, key) = (self.0.lock(), (store, address.to_owned()));
+        let channel = channels.get(&key).cloned().or_else(|| link.dial_store(store, address).ok())?;
+        channels.insert(key, channel.clone());
         Some(channel)
+    }
+
+    /// After a failure: the connection may lead to another node than its name does by now.
+    pub(crate) fn forget(&self, store: u64, address: &str) {
+        self.0.lock().remove(&(store, address.to_owned()));
     }
 }
 

@@ -38,7 +38,7 @@ pub async fn check<E: From<Error>>(
     }
     let mut stores = BTreeMap::new();
     for it in first.stores.iter().filter(|view| !view.is_removed()).filter_map(|view| view.store.as_ref()) {
-        let channel = link.dial(&it.address);
+        let channel = link.dial_store(it.id, &it.address);
         let channel = channel.map_err(|status| Error::failed(format!("store {}: {}", it.id, status.message())))?;
         stores.insert(it.id, AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX));
     }

@@ -11,7 +11,7 @@ use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::{
     Fence, FencedStore, InspectStoreRequest, InstallFenceRequest, ListReplicasRequest, StoreInspection, StoreReport,
 };
-use nokv_transport::Channel;
+use nokv_transport::{Channel, Recipient};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -69,6 +69,8 @@ async fn inspect(address: &str, link: &PlacementLink) -> Result<Running, Status>
     let mut client = RecoveryFenceClient::new(channel.clone());
     let answer = timeout(ANSWER_MAX, client.inspect_store(InspectStoreRequest { with_watermarks: false })).await;
     let inspection = answer.map_err(|_| Status::deadline_exceeded("request timed out"))??.into_inner();
+    let cluster_id = inspection.fence.as_ref().map_or(0, |fence| fence.cluster_id);
+    let channel = channel.to(Recipient { cluster_id, store_id: inspection.store_id });
     Ok(Running { address: address.to_owned(), inspection, channel })
 }
 

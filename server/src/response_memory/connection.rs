@@ -43,13 +43,43 @@ pub(crate) struct Connection {
     place: Mutex<Option<Box<dyn std::fmt::Debug + Send>>>,
     /// Its client cannot take more than [`super::RESPONSE_BYTES_MAX`] at once.
     takes_small_only: AtomicBool,
+    /// Whether its client has dialled a name, not an IP address.
+    pub(crate) is_by_name: OnceLock<bool>,
+    is_misdirected: AtomicBool,
 }
 
 impl Connection {
     pub(super) fn new(node: Arc<Node>, id: u64, peer: Option<Arc<Peer>>) -> Self {
         let (used, changed, taken) = (Used::default(), Notify::new(), Taken::default());
         let (waiting, address, place) = (AtomicUsize::new(0), OnceLock::new(), Mutex::default());
-        Self { node, id, used, waiting, changed, taken, peer, address, place, takes_small_only: AtomicBool::new(false) }
+        let (takes_small_only, is_by_name, is_misdirected) = Default::default();
+        Self {
+            node,
+            id,
+            used,
+            waiting,
+            changed,
+            taken,
+            peer,
+            address,
+            place,
+            takes_small_only,
+            is_by_name,
+            is_misdirected,
+        }
+    }
+
+    /// Closes it soon if its client has dialled a name. TiKV's clients resolve a name of placement again only then.
+    pub(crate) fn close_as_misdirected(self: &Arc<Self>) {
+        /// Time for the responses, so that the name still serves to find the cluster.
+        const DELAY: Duration = Duration::from_secs(2);
+        if self.is_by_name.get() == Some(&true) && !self.is_misdirected.swap(true, Ordering::Relaxed) {
+            let connection = Arc::downgrade(self);
+            tokio::spawn(async move {
+                sleep(DELAY).await;
+                connection.upgrade().iter().for_each(|connection| connection.give_up());
+            });
+        }
     }
 
     /// Keeps its responses below [`super::RESPONSE_BYTES_MAX`] from now on.

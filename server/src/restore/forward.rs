@@ -100,7 +100,7 @@ impl Forwarder {
         address: Arc<str>,
         parcel: Parcel,
     ) -> (Vec<RestoreRange>, u64) {
-        let Some(channel) = self.stores.channel(&self.link, &address) else { return (parcel.ranges, 0) };
+        let Some(channel) = self.stores.channel(&self.link, 0, &address) else { return (parcel.ranges, 0) };
         let request = RestoreStepRequest {
             cluster_id: request.cluster_id,
             step: request.step,
@@ -115,6 +115,9 @@ impl Forwarder {
             Ok(Ok(response)) => response.into_inner(),
             _ => RestoreStepResponse::default(),
         };
+        if response.done.is_empty() {
+            self.stores.forget(0, &address);
+        }
         (without_all(&parcel.ranges, response.done), response.records)
     }
 }

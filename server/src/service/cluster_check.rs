@@ -2,14 +2,60 @@
 //! and region ids alone do not show that an address has passed to a node of another one.
 
 use std::fmt;
-use std::sync::Arc;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use nokv_client::CLUSTER_ID_HEADER;
+use nokv_engine::Engine;
 use nokv_proto::{errorpb, kvrpcpb};
-use nokv_transport::{Doorkeeper, StoreId};
+use nokv_transport::{Doorkeeper, Recipient, StoreId};
 use tonic::Status;
+use tonic::codegen::http::{HeaderMap, Uri};
 use tonic::metadata::MetadataMap;
+
+use crate::admin::StoreHandshake;
+use crate::response_memory::Connection;
+
+const CLUSTER_ID_HEADER: &str = Recipient::CLUSTER_HEADER;
+
+/// Compares the [`Recipient`] of any call with this node.
+pub(super) struct RecipientCheck<E: Engine> {
+    handshake: StoreHandshake<E>,
+    /// Set once the cluster is known. The handshake's lock may be held during a sync.
+    this: OnceLock<Recipient>,
+}
+
+impl<E: Engine> RecipientCheck<E> {
+    pub(super) fn new(handshake: StoreHandshake<E>) -> Self {
+        Self { handshake, this: OnceLock::new() }
+    }
+
+    pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Status> {
+        Recipient::check(headers, || self.this())
+    }
+
+    /// For clients that name no recipient: closes a connection that was made to the name of another store. It looks at
+    /// the first call to a store or to placement, and at each stream of timestamps.
+    pub(super) fn check_name(&self, uri: &Uri, connection: &Arc<Connection>) {
+        let is_first = connection.is_by_name.get().is_none()
+            && ["/pdpb.", "/tikvpb.", "/tinykvpb."].iter().any(|package| uri.path().starts_with(package));
+        let Some(dialled) = uri.authority().filter(|_| is_first || uri.path() == "/pdpb.PD/Tso") else { return };
+        let is_name = *connection.is_by_name.get_or_init(|| dialled.as_str().parse::<SocketAddr>().is_err());
+        if is_name && self.handshake.is_anothers(dialled.as_str(), StoreId(self.this().store_id)) {
+            connection.close_as_misdirected();
+        }
+    }
+
+    fn this(&self) -> Recipient {
+        self.this.get().copied().unwrap_or_else(|| self.look_up())
+    }
+
+    fn look_up(&self) -> Recipient {
+        let ident = self.handshake.ident();
+        let this = Recipient { cluster_id: ident.cluster, store_id: ident.store.0 };
+        if ident.cluster == 0 { this } else { *self.this.get_or_init(|| this) }
+    }
+}
 
 /// Compares the cluster id of requests with that of this store.
 #[derive(Default)]

@@ -21,6 +21,7 @@ use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 use tonic::{Code, Status};
 
+use super::cluster_check::RecipientCheck;
 use super::node_calls::{check, refused};
 use super::nokv_go::store::GoClientService;
 use super::permissions::{Admission, NOT_ADMITTED};
@@ -37,6 +38,7 @@ pub(super) struct Router<E: Engine> {
     pub(super) tikv: TikvServer<TikvService<E>>,
     pub(super) go_client: GoClientServer<GoClientService<E>>,
     pub(super) others: Routes,
+    pub(super) recipient: Arc<RecipientCheck<E>>,
     /// Who may call what.
     pub(super) admission: Arc<Admission>,
 }
@@ -48,6 +50,7 @@ impl<E: Engine> Clone for Router<E> {
             tikv: self.tikv.clone(),
             go_client: self.go_client.clone(),
             others: self.others.clone(),
+            recipient: self.recipient.clone(),
             admission: self.admission.clone(),
         }
     }
@@ -56,6 +59,8 @@ impl<E: Engine> Clone for Router<E> {
 impl<E: Engine> Router<E> {
     /// Checks that the sender may make this call, and attaches its scope to the request.
     fn admit(&self, request: &mut Request<Body>, connection: &Connection) -> Result<(), Status> {
+        // First, since a denial by another cluster would be final for the caller.
+        self.recipient.check(request.headers())?;
         if let Some(peer) = connection.peer() {
             request.extensions_mut().insert(peer.clone());
             check(peer, request, &self.admission.access)
@@ -85,6 +90,7 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
         let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else {
             return Responding::refusal(None, &request, Status::permission_denied(NOT_ADMITTED));
         };
+        self.recipient.check_name(request.uri(), &connection);
         if takes_small_only(&request) {
             connection.keep_responses_small();
         }

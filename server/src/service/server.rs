@@ -42,7 +42,7 @@ use tonic_health::server::HealthReporter;
 
 use super::admin::AdminService;
 use super::calls::Calls;
-use super::cluster_check::ClusterCheck;
+use super::cluster_check::{ClusterCheck, RecipientCheck};
 use super::nokv_go::placement::GoPlacementService;
 use super::nokv_go::store::GoClientService;
 use super::permissions::Admission;
@@ -127,6 +127,7 @@ impl<E: Engine> GrpcServer<E> {
         let tinykv = TinyKvServer::new(tinykv.of_cluster(cluster.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(LARGE_RESPONSE_BYTES_MAX);
+        let recipient = Arc::new(RecipientCheck::new(handshake.clone()));
         let (others, health) = cluster_routes(admin, handshake, placement);
         for name in SERVICE_NAMES {
             health.set_service_status(name, ServingStatus::Serving).await;
@@ -139,8 +140,10 @@ impl<E: Engine> GrpcServer<E> {
         let others = others.add_service(raft.clone().into_server()).prepare();
         let listed = placement.map(|_| PLACEMENT_NAMES.to_vec()).unwrap_or_default();
         reflection(&listed)?;
-        let (router, memory) =
-            (Router { tinykv, tikv, go_client, others, admission: Arc::default() }, ResponseMemory::default());
+        let (router, memory) = (
+            Router { tinykv, tikv, go_client, others, recipient, admission: Arc::default() },
+            ResponseMemory::default(),
+        );
         Ok(Self { server, router, cluster, health, stall, raft, stopping, memory, listed })
     }
 

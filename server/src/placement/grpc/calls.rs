@@ -30,6 +30,7 @@ impl<E: Engine> Placement<E> {
             return Err(Status::unavailable("the cluster is not initialized yet; not leader of placement"));
         }
         if theirs != 0 && theirs != ours {
+            crate::response_memory::current().iter().for_each(|connection| connection.close_as_misdirected());
             return Err(Status::failed_precondition(Refusal::OtherCluster { ours, theirs }.to_string()));
         }
         Ok(ours)

@@ -11,7 +11,7 @@ use nokv_proto::metapb::NodeState;
 use nokv_proto::pdpb::*;
 use nokv_raftstore::StoreId;
 use tokio::sync::{oneshot, watch};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::calls::last_of;
 use super::wire::{header, next_step, refusal, report};
@@ -116,7 +116,12 @@ impl<E: Engine> Placement<E> {
     }
 
     pub(crate) fn tso_stream(self, incoming: Streaming<TsoRequest>) -> Answers<TsoResponse> {
+        // A stream is not polled on behalf of its connection, so `check_cluster` cannot close that.
+        let connection = crate::response_memory::current();
         self.clone().until_shutdown(answers(incoming, move |request: TsoRequest| {
+            if self.check_cluster(request.header.as_ref()).is_err_and(|it| it.code() == Code::FailedPrecondition) {
+                connection.iter().for_each(|connection| connection.close_as_misdirected());
+            }
             let placement = self.clone();
             async move { placement.tso(&request).await.map(Some) }
         }))

@@ -70,7 +70,7 @@ impl<E: Engine> Placement<E> {
 
     /// Returns the target, and the connection if the store has answered over it.
     async fn probe(&self, target: (StoreId, String), channel: Option<Channel>) -> ((StoreId, String), Option<Channel>) {
-        let channel = channel.or_else(|| self.inner.link.dial(&target.1).ok());
+        let channel = channel.or_else(|| self.inner.link.dial_store(target.0.0, &target.1).ok());
         let Some(channel) = channel else { return (target, None) };
         let mut client = HealthClient::new(channel.clone());
         let has_answered = match timeout(PROBE_MAX, client.check(HealthCheckRequest::default())).await {

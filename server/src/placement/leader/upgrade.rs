@@ -124,7 +124,7 @@ impl<E: Engine> Placement<E> {
         let calls = stores.into_iter().map(|(store, address)| async move {
             let (cluster_id, version) = (self.cluster_id(), version.to_string());
             let request = UpgradeStoreRequest { cluster_id, store_id: store.0, step: step.into(), version };
-            let channel = self.inner.link.dial(&address).ok()?;
+            let channel = self.inner.link.dial_store(store.0, &address).ok()?;
             match timeout(CALL_MAX, StoreUpgradeClient::new(channel).upgrade_store(request)).await.ok()? {
                 Ok(response) => Some((store, Version::of_field(&response.into_inner().release))),
                 Err(status) => (status.code() == Code::Unimplemented).then_some((store, Version::BASE)),

@@ -13,6 +13,7 @@ use crate::expiry::Expiry;
 use crate::limits::budget::Reads;
 use crate::limits::{LimitOptions, Limits};
 use crate::metrics::Metrics;
+use crate::readiness::Readiness;
 
 /// A gateway to the cluster of its client.
 #[derive(Clone, Debug)]
@@ -24,6 +25,7 @@ pub struct Gateway {
     denials: Option<Arc<Denials>>,
     expiry: Arc<Expiry>,
     metrics: Arc<Metrics>,
+    readiness: Arc<Readiness>,
 }
 
 impl Gateway {
@@ -32,7 +34,16 @@ impl Gateway {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
         let client = client.with_deadline(client.deadline()).with_read_limit(&Reads);
         let limits = Arc::new(Limits::new(LimitOptions::default()));
-        Self { client, log, limits, entrance: None, denials: None, expiry: Arc::default(), metrics: Arc::default() }
+        Self {
+            client,
+            log,
+            limits,
+            entrance: None,
+            denials: None,
+            expiry: Arc::default(),
+            metrics: Arc::default(),
+            readiness: Arc::default(),
+        }
     }
 
     /// Sets the time between two passes that delete expired Redis keys: a minute by default, a second at least. Buckets
@@ -90,6 +101,10 @@ impl Gateway {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
+    }
+
+    pub(crate) fn readiness(&self) -> &Readiness {
+        &self.readiness
     }
 
     pub(crate) fn limits(&self) -> &Limits {

@@ -43,6 +43,11 @@ impl Callers {
         Self { own: TowerToHyperService::new(router(api.clone())), api, by_token: Default::default() }
     }
 
+    /// What serves `path` if it is a probe, which is answered whoever asks, and however often.
+    pub(super) fn probe(&self, path: &str) -> Option<&Service> {
+        matches!(path, "/livez" | "/readyz").then_some(&self.own)
+    }
+
     /// What serves a request for this path, of a connection's other end that has also shown `token`.
     pub(super) async fn service(&self, path: &str, token: Option<Token>, identity: &Identity) -> Result<Service> {
         match (token, identity) {

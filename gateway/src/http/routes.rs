@@ -43,6 +43,8 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("/accounts/{account}/buckets/{bucket}/export", || get(bulk::export)),
     ("/accounts/{account}/buckets/{bucket}/changes", || get(changes::subscribe)),
     ("/healthz", || get(status::health)),
+    ("/livez", || get(status::live)),
+    ("/readyz", || get(status::ready)),
     ("/metrics", || get(status::metrics)),
     ("/openapi.json", || get(status::openapi)),
 ];

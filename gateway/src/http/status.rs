@@ -1,5 +1,5 @@
 //! What operators and tools read: is it up, what does it do, what does it offer.
-//! A gateway is up if the cluster answers it: it has nothing else.
+//! A gateway is live if it answers, healthy if it gets a timestamp, and ready if it can read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,17 @@ pub(super) const OPENAPI: &str = include_str!("openapi.json");
 pub(super) async fn health(State(api): State<Arc<Api>>) -> Result<impl IntoResponse> {
     api.client().with_deadline(HEALTH_TIME_MAX).timestamp().await?;
     Ok(([(header::CONTENT_TYPE, "application/json")], r#"{"status":"ok"}"#))
+}
+
+pub(super) async fn live() -> &'static str {
+    "ok\n"
+}
+
+pub(super) async fn ready(State(api): State<Arc<Api>>) -> (StatusCode, &'static str) {
+    match api.gateway.is_ready().await {
+        true => (StatusCode::OK, "ok\n"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    }
 }
 
 pub(super) async fn metrics(State(api): State<Arc<Api>>) -> Result<impl IntoResponse> {

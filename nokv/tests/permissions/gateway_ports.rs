@@ -77,6 +77,8 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     // Over it, everybody has to be known.
     assert_eq!(status(&http(Some(&nobody), web, "GET /kv/a", "")), 401);
     assert_eq!(status(&http(Some(&nobody), web, "GET /healthz", "")), 200);
+    assert_eq!(status(&http(Some(&nobody), web, "GET /livez", "")), 200);
+    crate::harness::until("it is ready", || status(&http(Some(&nobody), web, "GET /readyz", "")) == 200);
     assert_eq!(status(&http(Some(&nobody), web, "PUT /kv/b", &anns_token)), 204);
     let mistyped = format!("{}{}", &anns_token[..anns_token.len() - 1], u8::from(anns_token.ends_with('0')));
     assert!([401, 403].contains(&status(&http(Some(&nobody), web, "GET /kv/b", &mistyped))));

@@ -31,7 +31,9 @@ fn body_of(method: &str, path: &str) -> Option<(&'static str, &'static str)> {
         ("get" | "delete", "/kv/{key}" | "") | ("put", "") => ("text/plain", ""),
         ("get", "/kv" | "/export" | "/changes" | "/accounts/{account}/buckets") => ("text/plain", ""),
         ("put" | "delete", "/accounts/{account}") => ("text/plain", ""),
-        ("post", "/timestamp") | ("get", "/healthz" | "/metrics" | "/openapi.json") => ("text/plain", ""),
+        ("post", "/timestamp") | ("get", "/healthz" | "/livez" | "/readyz" | "/metrics" | "/openapi.json") => {
+            ("text/plain", "")
+        }
         _ => return None,
     })
 }
@@ -61,7 +63,8 @@ fn every_route_of_the_gateway_asks_what_its_caller_may() {
             };
             let filled = path.replace("{account}", "shop").replace("{bucket}", "carts").replace("{key}", "a");
             let (status, answer) = ask(address, bobs, &format!("{} {filled}", method.to_uppercase()), body);
-            let is_open = ["/timestamp", "/healthz", "/metrics", "/openapi.json"].contains(&path.as_str());
+            let is_open =
+                ["/timestamp", "/healthz", "/livez", "/readyz", "/metrics", "/openapi.json"].contains(&path.as_str());
             if answer.contains("secret") || (status == 200) != is_open || !(is_open || status == 403) {
                 wrong.push(format!("{method} {path}: {answer}"));
             }

@@ -45,7 +45,7 @@ pub(super) async fn on_leader<T>(
             Code::Unimplemented => return Err(Failure::refused(Feature::Backup.refusal())),
             // The connection has broken.
             Code::Unknown | Code::Cancelled | Code::Internal => Status::unavailable(status.message()),
-            _ => status,
+            _ => placement.link().explain(&leader, status),
         };
         placement.link().lost(&leader);
         if began.elapsed() > Duration::from_secs(1) {

@@ -50,3 +50,37 @@ fn one_dead_node_is_counted_alike_everywhere_and_two_leave_the_stores_visible() 
     let changed = first.does(&["store", "set", "1", "log-level", "debug"]);
     assert!(changed.contains("to debug") && changed.contains("placement is unavailable"), "{changed}");
 }
+
+#[test]
+fn a_replaced_store_is_not_missed_without_placement() {
+    let folder = TempDir::new().unwrap();
+    let first = Node::start(&folder.path().join("1"), &[]);
+    let join = |name: &str, flags: &[&str]| {
+        Node::start(&folder.path().join(name), &[&["--join", first.address.as_str()], flags].concat())
+    };
+    let settle = || {
+        until("three stores have everything", || {
+            let (stores, status) = (first.try_json(&["store", "list"])?, first.try_json(&["cluster", "status"])?);
+            let members = status["placement"]["member_store_ids"].as_array().unwrap();
+            let has_all = |at: usize| stores[at]["peers"] == 1 && members.contains(&stores[at]["store_id"]);
+            ((0..3).all(has_all) && stores[3].is_null()).then_some(()).ok_or(status.to_string())
+        });
+    };
+    let (second, old) = (join("2", &[]), join("3", &[]));
+    settle();
+    let id = first.json(&["store", "list"])[2]["store_id"].to_string();
+    old.kill();
+    let new = join("4", &["--addr", &old.address]);
+    until("it is in no region", || first.try_json(&["store", "show", &id]).is_ok_and(|store| store["peers"] == 0));
+    settle();
+    second.kill();
+    new.kill();
+    let noted = until("placement is down", || {
+        let (_, _, err) = first.run(&["stats", "--timeout", "2"]);
+        if err.contains("asked directly") { Ok(err) } else { Err(err) }
+    });
+    assert!(noted.contains(" of 3 stores"), "{noted}");
+    let found = first.json(&["doctor", "--timeout", "2"]);
+    let mut named = found["findings"].as_array().unwrap().iter().filter_map(|it| it["store_ids"].as_array()).flatten();
+    assert!(named.all(|store| store.as_u64() != id.parse().ok()), "{found}");
+}

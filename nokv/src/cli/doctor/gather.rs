@@ -162,7 +162,12 @@ pub(super) async fn gather(cluster: &ClusterArgs) -> Result<Facts, Failure> {
                 _ if errors::code_of(&failure.text) == Some(errors::ErrorCode::ClusterMismatch) => return Err(failure),
                 _ => Placement::Unavailable(errors::plain(&failure.text).into_owned()),
             };
-            (placement, caller.discover(calls.link().addresses().into_iter()).await)
+            let mut stores = caller.discover(calls.link().addresses().into_iter()).await;
+            let known = stores.iter().filter_map(|store| Some((StoreId(store.id?), store.address.clone()))).collect();
+            if let Ok(current) = cluster.topology_of(known).await {
+                stores.retain(|store| store.id.is_none_or(|id| current.store(StoreId(id)).is_some()));
+            }
+            (placement, stores)
         }
     };
     let refusal = |store: &Store| store.node.as_ref().err().filter(|it| PlacementLink::is_refused(it)).map(not_served);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nokv_topology::Topology;
+use nokv_transport::StoreId;
 
 use super::args::ClusterArgs;
 use super::cluster_admin::ClusterAdmin;
@@ -27,9 +28,8 @@ impl ClusterArgs {
         let topology = match self.find.load(self.stores.timeout.min(PLACEMENT_WAIT_MAX)).await {
             Err(failure) if failure.reason == Some("unreachable") => match known_stores(self).await? {
                 Some(stores) => {
-                    let admin = admin(&Topology::learnt(stores.clone(), &[]))?;
-                    let regions = Vec::from_iter(survey(&[], &admin.reports().await?).into_iter().map(|it| it.region));
-                    return Ok(Stores { topology: Topology::learnt(stores, &regions), admin, is_placement_down: true });
+                    let topology = self.topology_of(stores).await?;
+                    return Ok(Stores { admin: admin(&topology)?, topology, is_placement_down: true });
                 }
                 None if rest.is_zero() => return Err(failure),
                 None => self.find.load(rest).await?,
@@ -37,6 +37,19 @@ impl ClusterArgs {
             topology => topology?,
         };
         Ok(Stores { admin: admin(&topology)?, topology, is_placement_down: false })
+    }
+
+    /// These stores and their regions. Nodes also remember stores that were replaced, which are left out: those that
+    /// are in no region, and whose address a later store has.
+    pub(crate) async fn topology_of(&self, stores: Vec<(StoreId, String)>) -> Result<Topology, Failure> {
+        let reports = ClusterAdmin::new(&Topology::learnt(stores.clone(), &[]), self)?.reports().await?;
+        let regions = Vec::from_iter(survey(&[], &reports).into_iter().map(|it| it.region));
+        let is_replaced = |id: u64, address: &String| {
+            stores.iter().any(|(other, at)| other.0 > id && at == address)
+                && reports.get(&id).is_some_and(Result::is_err)
+                && regions.iter().flat_map(|region| &region.peers).all(|peer| peer.store_id != id)
+        };
+        Ok(Topology::learnt(stores.iter().filter(|(id, address)| !is_replaced(id.0, address)).cloned(), &regions))
     }
 }
 

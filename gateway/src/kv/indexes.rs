@@ -163,9 +163,8 @@ pub(super) async fn maintain(
             Some(holder) => document_with(client, bucket, index, &value, &holder.value, now).await?,
             None => None,
         };
-        if index.is_unique
-            && let Some(rival) = rival.or_else(|| claimed.insert(entry.clone(), document_of(&key)).flatten())
-        {
+        let claim = || claimed.insert(entry.clone(), document_of(&key)).flatten();
+        if let Some(rival) = index.is_unique.then(|| rival.or_else(claim)).flatten() {
             return Err(taken(index, &value, [rival, document_of(&key).unwrap_or_default()], key));
         }
         transaction.put(entry, to)?;

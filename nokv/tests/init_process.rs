@@ -269,6 +269,7 @@ fn a_first_node_that_became_a_second_cluster_says_so() {
     first.does(&["put", "order", "paid"]);
     others.iter().for_each(|node| node.signal("CONT"));
     first.logs("rejected the raft connection");
+    site.until_says(0, "health --ready", "cluster mismatch");
     for line in ["cluster status", "health --ready", "doctor"] {
         site.says(0, line, 1, "cluster mismatch");
     }

@@ -69,7 +69,9 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
     let request = UnsafeDestroyRangeRequest { start_key: "m".into(), end_key: "n".into(), context: None };
     tikv.unsafe_destroy_range(request).await.unwrap();
-    let status = status_when(&node, "the range deletion is reported", |status| status["last_range_deletion"].is_u64());
+    let status = status_when(&node, "the checkpoint passes the range deletion", |status| {
+        status["last_range_deletion"].as_u64().is_some_and(|deleted| status["checkpoint"].as_u64() >= Some(deleted))
+    });
     assert!(node.run(&["backup", "list"]).2.contains("a key range was deleted"));
     let plan = storage.log_plan(cluster_id, start, status["checkpoint"].as_u64().unwrap()).await.unwrap();
     assert_eq!((plan.breaks[0].start.as_ref(), plan.breaks[0].end.as_ref()), (&b"m"[..], &b"n"[..]));

@@ -49,7 +49,8 @@ fn a_node_and_then_its_directory_show_what_was_done_to_it() {
     let node = Node::start(folder.path(), &[]);
     let large = "v".repeat(5_000);
     (0..3).for_each(|_| does(&node, &["put", "k", &large]));
-    let running = json_of(&["stats", "--expvar", &node.status]);
+    let mut running = json_of(&["stats", "--expvar", &node.status]);
+    assert_eq!(running.as_object_mut().unwrap().remove("store_id_str"), Some(json!("1")));
     assert_eq!(fields(&running), fields(&vars(&node)));
     assert_eq!(running["txn"], json!({ "started": 3, "committed": 3, "conflicts": 0 }));
     assert_eq!((&running["region"]["total"], &running["region"]["leaders"]), (&json!(1), &json!(1)));

@@ -190,6 +190,8 @@ fn servers_answer_under_the_names_that_clients_call() {
         nokvpb::store_feed_server::SERVICE_NAME,
         nokvpb::store_settings_server::SERVICE_NAME,
         nokvpb::feed_state_server::SERVICE_NAME,
+        nokvpb::formation_server::SERVICE_NAME,
+        nokvpb::names_server::SERVICE_NAME,
         nokvpb::jobs_server::SERVICE_NAME,
         nokvpb::grants_server::SERVICE_NAME,
         nokvpb::log_export_server::SERVICE_NAME,

@@ -23,6 +23,7 @@
 //! 17 group:u64                         the result of the region's last consistency check
 //! 19                                   the recovery number, and the stores that were lost
 //! 1a                                   the store's receipt, which `nokv-server` writes
+//! 1b                                   the address at which the store created its cluster, also by `nokv-server`
 //! all others                           free
 //! ```
 //!

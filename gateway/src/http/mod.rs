@@ -7,6 +7,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `serve.rs` | a connection, and the path of each request on it |
+//! | `unsent.rs` | keeps a connection from being evicted until its responses are sent |
 //! | `in_memory.rs` | requests of the simulator |
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
 //! | `routes.rs` | which path is served by what |
@@ -41,6 +42,7 @@ mod status;
 mod text;
 mod throttle;
 mod txn;
+mod unsent;
 
 #[doc(hidden)]
 pub use in_memory::InMemoryHttp;

@@ -2,6 +2,7 @@
 //! Each request is attributed to its caller, rate limited and routed.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,7 @@ use super::guard::check_host;
 use super::problem::Problem;
 use super::routes::Api;
 use super::throttle::{counted, share, too_many};
+use super::unsent::until_sent;
 use crate::accept::{Accepted, CONNECTIONS_MAX, Protocol, accept};
 use crate::entrance::Identity;
 use crate::limits::Share;
@@ -113,10 +115,16 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
             std::future::pending::<()>().await;
         }
     };
+    let requests = stream.requests();
     let answer = service_fn(move |mut request: Request<Incoming>| {
         has_request.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(stopping.clone());
-        answer(api.clone(), callers.clone(), from.clone(), request.map(Body::new))
+        let (api, callers, from, in_progress) = (api.clone(), callers.clone(), from.clone(), requests.begin());
+        async move {
+            let in_progress = in_progress.ok_or(io::ErrorKind::ConnectionAborted)?;
+            let Ok(response) = answer(api, callers, from, request.map(Body::new)).await;
+            Ok::<_, io::Error>(until_sent(response, in_progress))
+        }
     });
     let connection = builder.serve_connection(TokioIo::new(stream), answer);
     let mut connection = std::pin::pin!(connection);

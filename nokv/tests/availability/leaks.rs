@@ -61,6 +61,43 @@ fn a_node_serves_clients_probes_and_peers_during_a_leak_on_any_port() {
     node.logs("too many connections");
 }
 
+/// Opens connections until one is refused. Each has sent `words` and received `reply`.
+fn fill(address: &str, words: &[u8], reply: &[u8]) -> Vec<TcpStream> {
+    let open = Vec::from_iter((0..FILES).map_while(|_| {
+        let (mut stream, mut received) = (connect(address), vec![0; reply.len()]);
+        stream.write_all(words).and_then(|()| stream.read_exact(&mut received)).ok()?;
+        (received == reply).then_some(stream)
+    }));
+    assert!((1..FILES).contains(&open.len()), "{} connections were admitted", open.len());
+    open
+}
+
+#[test]
+fn requests_in_progress_are_answered_and_leave_room_on_other_ports() {
+    const POP: &[u8] = b"*3\r\n$5\r\nBLPOP\r\n$1\r\nq\r\n$1\r\n0\r\n";
+    const PUSH: &[u8] = b"*3\r\n$5\r\nRPUSH\r\n$1\r\nq\r\n$1\r\nv\r\n";
+    const PUT: &[u8] = b"PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n";
+    let receives = |mut stream: &TcpStream, expected: &str| {
+        let mut received = vec![0; expected.len()];
+        stream.read_exact(&mut received).unwrap();
+        assert_eq!(String::from_utf8_lossy(&received), expected);
+    };
+    let folder = TempDir::new().unwrap();
+    let command = Node::command(folder.path(), &["--redis", ANY_PORT, "--http", ANY_PORT]);
+    let node = Node::spawn(&mut with_few_files(&command));
+    node.does(&["put", "key", "value", "--timeout", "60"]);
+    let mut pooled = connect(&node.serves("redis"));
+    let popping = fill(&node.serves("redis"), &[PING, POP].concat(), b"+PONG\r\n");
+    for mut putting in fill(&node.serves("http"), PUT, b"HTTP/1.1 100 Continue\r\n\r\n") {
+        putting.write_all(b"v").unwrap();
+        receives(&putting, "HTTP/1.1 ");
+    }
+    node.does(&["put", "key", "value", "--timeout", "60"]);
+    until("live", || get(&node.status, "/livez").0 == 200);
+    pooled.write_all(&PUSH.repeat(popping.len())).unwrap();
+    popping.iter().for_each(|stream| receives(stream, "*2\r\n$1\r\nq\r\n$1\r\nv\r\n"));
+}
+
 #[test]
 fn a_gateway_and_timestamp_servers_serve_during_a_leak() {
     let folder = TempDir::new().unwrap();

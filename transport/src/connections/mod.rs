@@ -2,8 +2,10 @@
 //! descriptors with storage. Raft's connections count only until their handshake is done.
 //!
 //! A listener asks its [`Gate`] for a [`Slot`] (`slot.rs`) before it accepts the next socket. At the limit, `table.rs`
-//! decides whether a connection is closed to make room, or the new one is refused.
+//! decides whether a connection is closed to make room, or the new one is refused. `requests.rs` protects those
+//! that are in use.
 
+mod requests;
 mod slot;
 mod table;
 
@@ -17,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
+pub use self::requests::{InProgress, Requests};
 pub use self::slot::Slot;
 use self::table::{Decision, Source, Table};
 
@@ -71,19 +74,20 @@ pub struct Gate {
     id: u64,
     port: &'static str,
     max: usize,
-    silence_max: Option<Duration>,
+    is_pooled: bool,
 }
 
 impl Gate {
     /// For a protocol whose clients speak as soon as they have connected.
     pub fn new(port: &'static str) -> Self {
         static IDS: AtomicU64 = AtomicU64::new(0);
-        Self { id: IDS.fetch_add(1, Relaxed), port, max: usize::MAX, silence_max: Some(SILENCE_MAX) }
+        Self { id: IDS.fetch_add(1, Relaxed), port, max: usize::MAX, is_pooled: false }
     }
 
-    /// For up to `max` connections, which pools may open long before they use them.
+    /// For up to `max` connections, which pools may open long before they use them. Only idle ones are evicted;
+    /// the protocol reports its [`Requests`].
     pub fn for_pools(port: &'static str, max: usize) -> Self {
-        Self { max, silence_max: None, ..Self::new(port) }
+        Self { max, is_pooled: true, ..Self::new(port) }
     }
 
     /// The next socket, with a slot unless it is refused.
@@ -101,7 +105,8 @@ impl Gate {
     }
 
     pub(crate) async fn admit(&self, address: IpAddr) -> Option<Slot> {
-        let (source, began_ms) = (Source { gate: self.id, port: self.port, address }, now_ms());
+        let source = Source { gate: self.id, port: self.port, is_pooled: self.is_pooled, address };
+        let began_ms = now_ms();
         let note = |count: &AtomicU64, source: Source| {
             count.fetch_add(1, Relaxed);
             ON_FULL.get().into_iter().for_each(|on_full| on_full(source.port, source.address));
@@ -114,7 +119,7 @@ impl Gate {
                         evicted.close();
                         note(&EVICTED, evicted.source);
                     }
-                    return Some(Slot::new(entry, self.silence_max));
+                    return Some(Slot::new(entry, (!self.is_pooled).then_some(SILENCE_MAX)));
                 }
                 Decision::Wait if now_ms() < began_ms + WAIT_MAX_MS => sleep(WAIT_PAUSE).await,
                 Decision::Wait | Decision::Refuse => {

@@ -1,5 +1,8 @@
 //! Which connection gives way at the limit: one of the source that has the most, from the newer half of them. So a
 //! client that leaks connections loses its own, and a pool on the same machine keeps those that it had before.
+//!
+//! Pooled connections give way only while they are idle. So that those in use cannot shut the other ports, each port
+//! is guaranteed a share, above the limit if need be. What the ports have beyond their shares stays within the limit.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,16 +17,19 @@ use futures_util::task::AtomicWaker;
 const IDLE_MS: u64 = 250;
 /// Connections that are considered for one eviction.
 const CANDIDATES_MAX: usize = 256;
-/// A source that has this part of the limit is taken for the cause.
+/// A source that has this part of the limit is taken for the cause. Each port is guaranteed as much.
 const LARGE_SHARE_DIVISOR: usize = 8;
 /// Evicted connections that their owners have not closed yet.
 const CLOSING_MAX: usize = 16;
+/// The bit of `Entry::requests` that marks a closed connection.
+const CLOSED: u64 = 1 << 63;
 
 /// A client address at a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Source {
     pub(super) gate: u64,
     pub(super) port: &'static str,
+    pub(super) is_pooled: bool,
     pub(super) address: IpAddr,
 }
 
@@ -37,7 +43,8 @@ pub(super) struct Entry {
     /// Something was read since the last write, or a write waits.
     owes_response: AtomicBool,
     has_spoken: AtomicBool,
-    is_closed: AtomicBool,
+    /// The number of requests in progress, and [`CLOSED`].
+    requests: AtomicU64,
     owner: AtomicWaker,
 }
 
@@ -48,14 +55,33 @@ impl Entry {
         self.has_spoken.store(true, Relaxed);
     }
 
+    /// False if it is closed.
+    pub(super) fn begin_request(&self) -> bool {
+        self.requests.fetch_add(1, SeqCst) < CLOSED
+    }
+
+    pub(super) fn end_request(&self, now_ms: u64) {
+        self.used_ms.store(now_ms, Relaxed);
+        self.requests.fetch_sub(1, SeqCst);
+    }
+
+    fn has_requests(&self) -> bool {
+        (1..CLOSED).contains(&self.requests.load(SeqCst))
+    }
+
+    /// Lets no more requests begin; false if one is in progress.
+    fn try_evict(&self) -> bool {
+        matches!(self.requests.compare_exchange(0, CLOSED, SeqCst, SeqCst), Ok(_) | Err(CLOSED..))
+    }
+
     pub(super) fn close(&self) {
-        self.is_closed.store(true, SeqCst);
+        self.requests.fetch_or(CLOSED, SeqCst);
         self.owner.wake();
     }
 
     pub(super) fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
         self.owner.register(cx.waker());
-        if self.is_closed.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        if self.requests.load(SeqCst) >= CLOSED { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
@@ -91,17 +117,29 @@ impl Table {
         self.by_gate.values().sum()
     }
 
+    fn at_gate(&self, gate: u64) -> usize {
+        self.by_gate.get(&gate).copied().unwrap_or(0)
+    }
+
     /// Decides about a new connection at a listener that may have `gate_max`.
     pub(super) fn admit(&mut self, source: Source, gate_max: usize, now_ms: u64) -> Decision {
-        let is_gate_full = self.by_gate.get(&source.gate).copied().unwrap_or(0) >= gate_max;
+        let is_gate_full = self.at_gate(source.gate) >= gate_max;
         let mut evicted = None;
         if is_gate_full || self.open() >= self.max {
-            match self.victim(source, is_gate_full, now_ms) {
-                Ok(_) if self.closing >= CLOSING_MAX => return Decision::Wait,
-                Ok(victim) => self.remove(Arc::as_ref(evicted.insert(victim))),
+            let is_guaranteed = !is_gate_full && self.at_gate(source.gate) < self.max / LARGE_SHARE_DIVISOR;
+            let victim = match self.victim(source, is_gate_full, now_ms) {
+                Err(Decision::Refuse) if !is_gate_full && !is_guaranteed => self.victim(source, true, now_ms),
+                victim => victim,
+            };
+            match victim {
+                Ok(victim) if self.closing < CLOSING_MAX && victim.try_evict() => {
+                    self.remove(Arc::as_ref(evicted.insert(victim)));
+                    self.closing += 1;
+                }
+                _ if is_guaranteed => {}
+                Ok(_) => return Decision::Wait,
                 Err(decision) => return decision,
             }
-            self.closing += 1;
         }
         self.last_id += 1;
         let entry = Arc::new(Entry {
@@ -111,7 +149,7 @@ impl Table {
             used_ms: now_ms.into(),
             owes_response: false.into(),
             has_spoken: false.into(),
-            is_closed: false.into(),
+            requests: AtomicU64::new(0),
             owner: AtomicWaker::new(),
         });
         self.by_source.entry(source).or_default().insert(entry.id, entry.clone());
@@ -123,9 +161,11 @@ impl Table {
     fn victim(&self, new: Source, within_gate: bool, now_ms: u64) -> Result<Arc<Entry>, Decision> {
         // Beginning at the new source spreads the search.
         let sources = self.by_source.range(new..).chain(self.by_source.range(..new));
-        let sources = sources.filter(|(source, _)| !within_gate || source.gate == new.gate).map(|(_, open)| open);
+        let guaranteed = self.max / LARGE_SHARE_DIVISOR;
+        let gives_way = |gate: u64| if within_gate { gate == new.gate } else { self.at_gate(gate) > guaranteed };
+        let sources = sources.filter(|(source, _)| gives_way(source.gate)).map(|(_, open)| open);
         let most = sources.clone().max_by_key(|open| open.len()).ok_or(Decision::Refuse)?;
-        let at_gate = self.by_gate.get(&new.gate).copied().unwrap_or(0);
+        let at_gate = self.at_gate(new.gate);
         let large_share = if within_gate { at_gate } else { self.max } / LARGE_SHARE_DIVISOR;
         let (suspects, may_evict_busy) = if most.len() >= large_share {
             (vec![most], self.by_source.get(&new).map_or(0, BTreeMap::len) * 2 < most.len())
@@ -139,13 +179,15 @@ impl Table {
         // A few silent ones may just be new; many are the leak.
         let spares_speakers = newer.iter().filter(|it| !it.has_spoken.load(Relaxed)).count() * 2 > newer.len();
         let is_busy = |it: &Entry| now_ms < it.used_ms.load(Relaxed) + IDLE_MS;
-        let victim = newer.iter().copied().min_by_key(|it| {
+        // The rest of a pipeline may be on its way, and its client would repeat all of it.
+        let may_evict = |it: &Entry| !is_busy(it) || may_evict_busy && !it.source.is_pooled;
+        let victim = newer.iter().copied().filter(|it| !it.has_requests()).min_by_key(|it| {
             let is_spared = spares_speakers && it.has_spoken.load(Relaxed);
             (is_spared, is_busy(it), it.owes_response.load(Relaxed), it.used_ms.load(Relaxed))
         });
         let may_become_idle = newer.iter().any(|it| now_ms < it.admitted_ms + 2 * IDLE_MS);
         let otherwise = if may_become_idle { Decision::Wait } else { Decision::Refuse };
-        victim.filter(|it| may_evict_busy || !is_busy(it)).cloned().ok_or(otherwise)
+        victim.filter(|it| may_evict(it)).cloned().ok_or(otherwise)
     }
 
     /// Called when a connection is evicted, and when it is closed.
@@ -169,7 +211,7 @@ mod tests {
     use super::*;
 
     fn source(gate: u64, host: u8) -> Source {
-        Source { gate, port: "test", address: [127, 0, 0, host].into() }
+        Source { gate, port: "test", is_pooled: false, address: [127, 0, 0, host].into() }
     }
 
     /// The new connection, and the id of the evicted one, which is closed.
@@ -219,6 +261,36 @@ mod tests {
         let mut table = Table::new(4);
         (1..=4).for_each(|id| admitted(&mut table, source(0, 1), id).0.note_use(id, id == 3));
         assert_eq!(admitted(&mut table, source(0, 1), 1_000).1, Some(4));
+    }
+
+    #[test]
+    fn a_pooled_connection_gives_way_only_when_idle_and_then_begins_no_request() {
+        let (mut table, pooled) = (Table::new(4), Source { is_pooled: true, ..source(0, 1) });
+        let open = [(); 4].map(|()| admitted(&mut table, pooled, 0).0);
+        assert!(open.iter().all(|it| it.begin_request() && !it.try_evict()));
+        open[3].end_request(5_000);
+        for new in [pooled, source(0, 2), source(1, 1)] {
+            assert!(matches!(table.admit(new, usize::MAX, 5_001), Decision::Refuse));
+        }
+        assert_eq!(admitted(&mut table, pooled, 6_000).1, Some(4));
+        assert!(!open[3].begin_request());
+    }
+
+    #[test]
+    fn endless_requests_leave_each_port_its_share() {
+        for hosts in [1, 200] {
+            let mut table = Table::new(80);
+            for (step, host) in (0..500).zip((0..hosts).cycle()) {
+                let leaker = Source { is_pooled: true, ..source(0, host) };
+                if let Decision::Admit { entry, evicted } = table.admit(leaker, usize::MAX, step * 1_000) {
+                    assert!(entry.begin_request() && evicted.is_none());
+                }
+                if step >= 100 {
+                    assert!(admitted(&mut table, source(1 + step % 2, 1), step * 1_000).1.is_none_or(|id| id > 80));
+                }
+            }
+            assert_eq!([0, 1, 2].map(|gate| table.at_gate(gate)), [80, 10, 10]);
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use tokio_rustls::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
 use super::peer::Peer;
-use crate::connections::Slot;
+use crate::connections::{Requests, Slot};
 
 /// A TCP connection.
 #[derive(Debug)]
@@ -67,6 +67,12 @@ impl Stream {
 
     pub(crate) fn in_slot(self, slot: Slot) -> Self {
         Self { slot: Some(slot), ..self }
+    }
+
+    /// Where a server notes the requests that it runs for this connection.
+    #[doc(hidden)]
+    pub fn requests(&self) -> Requests {
+        self.slot.as_ref().map(Slot::requests).unwrap_or_default()
     }
 
     /// Fails instead of waiting, once the connection has lost its slot.
@@ -159,7 +165,7 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = either!(self.as_mut(), cx, inner => inner.poll_write(cx, buf));
-        self.slot.iter().for_each(|slot| slot.note_write(polled.is_pending()));
+        self.slot.iter_mut().for_each(|slot| slot.note_write(polled.is_pending()));
         polled
     }
 
@@ -169,7 +175,7 @@ impl AsyncWrite for Stream {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = either!(self.as_mut(), cx, inner => inner.poll_write_vectored(cx, bufs));
-        self.slot.iter().for_each(|slot| slot.note_write(polled.is_pending()));
+        self.slot.iter_mut().for_each(|slot| slot.note_write(polled.is_pending()));
         polled
     }
 
@@ -177,8 +183,10 @@ impl AsyncWrite for Stream {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, cx, inner => inner.poll_flush(cx))
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let polled = either!(self.as_mut(), cx, inner => inner.poll_flush(cx));
+        self.slot.iter_mut().for_each(|slot| slot.note_unsent(polled.is_pending()));
+        polled
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

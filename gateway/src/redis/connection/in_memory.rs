@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nokv_transport::connections::Requests;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
@@ -36,7 +37,7 @@ impl InMemoryRedis {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let session = self.0.sessions.begin(address, address);
         let (_stopping, mut stopped) = watch::channel(false);
-        Connection::new(self.0, session, None).run(Box::new(stream), &mut stopped).await;
+        Connection::new(self.0, session, None).run(Box::new(stream), Requests::default(), &mut stopped).await;
     }
 }
 

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nokv_transport::connections::Requests;
 use nokv_transport::tls::Peer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
@@ -66,6 +67,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 struct Wire {
     socket: Stream,
     input: Input,
+    requests: Requests,
 }
 
 /// The state of a connection.
@@ -114,13 +116,14 @@ impl Connection {
     }
 
     /// Serves it until it ends, or until `stopped` turns true and all that has come is answered.
-    pub(super) async fn run(mut self, socket: Stream, stopped: &mut watch::Receiver<bool>) {
+    pub(super) async fn run(mut self, socket: Stream, requests: Requests, stopped: &mut watch::Receiver<bool>) {
         // An error of the socket is the other side's going away.
-        let _ = self.serve(&mut Wire { socket, input: Input::new() }, stopped).await;
+        let _ = self.serve(&mut Wire { socket, input: Input::new(), requests }, stopped).await;
         self.shared.sessions.end(&self.session);
     }
 
     async fn serve(&mut self, wire: &mut Wire, stopped: &mut watch::Receiver<bool>) -> io::Result<()> {
+        let mut in_progress = None;
         while !self.ends {
             wire.input.keep(self.pending_bytes());
             match wire.input.next(self.must_authenticate()) {
@@ -151,12 +154,17 @@ impl Connection {
             wire.input.keep(self.pending_bytes());
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
             let is_within = wire.input.is_within();
+            drop(in_progress.take_if(|_| !is_within));
             let read = tokio::select! {
                 biased;
                 _ = stopped.wait_for(|stopped| *stopped) => Ok(0),
                 read = wire.input.receive(&mut wire.socket) => read,
                 () = tokio::time::sleep(SILENCE_MAX), if is_within => Ok(0),
             };
+            in_progress = in_progress.or_else(|| wire.requests.begin());
+            if in_progress.is_none() {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             match read {
                 Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                     self.end_with(format!("TRYAGAIN {NO_INPUT_MEMORY}"));

@@ -142,8 +142,8 @@ impl Protocol for Shared {
     }
 
     async fn serve(self: Arc<Self>, Accepted { stream, remote, local, mut stopped }: Accepted) {
-        let session = self.sessions.begin(remote, local);
-        Connection::new(self, session, stream.peer().cloned()).run(Box::new(stream), &mut stopped).await;
+        let (session, requests) = (self.sessions.begin(remote, local), stream.requests());
+        Connection::new(self, session, stream.peer().cloned()).run(Box::new(stream), requests, &mut stopped).await;
     }
 
     fn forget_idle(&self) {

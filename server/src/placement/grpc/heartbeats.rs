@@ -119,11 +119,12 @@ impl<E: Engine> Placement<E> {
         // A stream is not polled on behalf of its connection, so `check_cluster` cannot close that.
         let connection = crate::response_memory::current();
         self.clone().until_shutdown(answers(incoming, move |request: TsoRequest| {
-            if self.check_cluster(request.header.as_ref()).is_err_and(|it| it.code() == Code::FailedPrecondition) {
+            let cluster_id = self.check_cluster(request.header.as_ref());
+            if cluster_id.as_ref().is_err_and(|it| it.code() == Code::FailedPrecondition) {
                 connection.iter().for_each(|connection| connection.close_as_misdirected());
             }
             let placement = self.clone();
-            async move { placement.tso(&request).await.map(Some) }
+            async move { placement.tso(cluster_id?, &request).await.map(Some) }
         }))
     }
 
@@ -140,8 +141,7 @@ impl<E: Engine> Placement<E> {
         Box::pin(responses.take_until(stopped).chain(stream::iter(std::iter::once_with(why).flatten())))
     }
 
-    async fn tso(&self, request: &TsoRequest) -> Result<TsoResponse, Status> {
-        let cluster_id = self.check_cluster(request.header.as_ref())?;
+    async fn tso(&self, cluster_id: u64, request: &TsoRequest) -> Result<TsoResponse, Status> {
         if !matches!(request.dc_location.as_str(), "" | "global") {
             return Err(Status::invalid_argument(
                 "local timestamp allocators are not supported; leave dc_location empty or set it to global",

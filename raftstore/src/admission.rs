@@ -269,6 +269,20 @@ mod tests {
     }
 
     #[test]
+    fn new_replicas_and_states_count_as_changes_and_progress_does_not() {
+        use crate::read_delegate::{DelegateState, Role};
+
+        let (delegates, region) = (ReadDelegates::new(StoreId(1)), Arc::default());
+        let state = DelegateState { region, peer: Default::default(), role: Role::Follower, term: 5, leader: None };
+        let delegate = Arc::new(ReadDelegate::new(1, state.clone()).reporting_to(&delegates));
+        delegates.insert(RegionId(2), delegate.clone());
+        delegate.set_progress(7, 7, 7);
+        assert_eq!(delegates.state_changes(), 1);
+        delegate.set_state(state);
+        assert_eq!(delegates.state_changes(), 2);
+    }
+
+    #[test]
     fn what_comes_and_what_leaves_keeps_its_range_to_itself() {
         let delegates = ReadDelegates::new(StoreId(1));
         assert!(admits(&delegates, 1, "b", "d"));

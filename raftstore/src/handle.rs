@@ -389,6 +389,12 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.all().iter().map(|delegate| delegate.status(now)).collect()
     }
 
+    /// Rises after a replica was added, or has changed its role, leader, range or members.
+    #[doc(hidden)]
+    pub fn state_changes(&self) -> u64 {
+        self.shared.delegates.state_changes()
+    }
+
     /// The regions that this store leads.
     pub fn leader_regions(&self) -> Vec<RegionId> {
         let leads = |status: &RegionStatus| status.state.role == Role::Leader;

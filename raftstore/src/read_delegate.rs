@@ -92,6 +92,7 @@ pub struct ReadDelegate {
     wall_lead: Arc<WallLead>,
     /// Its store's.
     new_leaders: Arc<NewLeaders>,
+    state_changes: Arc<AtomicU64>,
     renewal_asked: AtomicBool,
     /// The region into which this one is being merged; 0 = none.
     merging_into: AtomicU64,
@@ -122,6 +123,7 @@ impl ReadDelegate {
             lease_until: AtomicU64::new(0),
             wall_lead: Arc::default(),
             new_leaders: Arc::default(),
+            state_changes: Arc::default(),
             renewal_asked: AtomicBool::new(false),
             merging_into: AtomicU64::new(0),
             known_since: (AtomicU64::new(epoch.version), AtomicU64::new(epoch.conf_ver)),
@@ -187,11 +189,12 @@ impl ReadDelegate {
         self.lease_until.store(0, Ordering::SeqCst);
         let led = (state.role == Role::Leader).then(|| state.region.region_id());
         self.state.store(Arc::new(state));
+        self.state_changes.fetch_add(1, Ordering::SeqCst);
         led.into_iter().for_each(|region| self.new_leaders.note(region));
     }
 
-    pub(crate) fn reporting_to(self, new_leaders: Arc<NewLeaders>) -> Self {
-        Self { new_leaders, ..self }
+    pub(crate) fn reporting_to(self, store: &ReadDelegates) -> Self {
+        Self { new_leaders: store.new_leaders.clone(), state_changes: store.state_changes.clone(), ..self }
     }
 
     /// Extends the lease until `until`; a time that has passed ends it. For the raft loop only.
@@ -343,6 +346,7 @@ pub struct ReadDelegates {
     observers: Observers,
     retirements: Retirements,
     new_leaders: Arc<NewLeaders>,
+    state_changes: Arc<AtomicU64>,
     table: RwLock<Table>,
 }
 
@@ -374,6 +378,7 @@ impl ReadDelegates {
             storing_safe_point: Mutex::default(),
             observers: Observers::default(),
             new_leaders: Arc::default(),
+            state_changes: Arc::default(),
             retirements: Retirements::default(),
             table: RwLock::default(),
         }
@@ -442,6 +447,11 @@ impl ReadDelegates {
     /// Adds a region.
     pub fn insert(&self, region: RegionId, delegate: Arc<ReadDelegate>) {
         self.table.write().delegates.insert(region, delegate);
+        self.state_changes.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(crate) fn state_changes(&self) -> u64 {
+        self.state_changes.load(Ordering::SeqCst)
     }
 
     pub(crate) fn new_leaders(&self) -> &Arc<NewLeaders> {

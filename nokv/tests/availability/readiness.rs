@@ -1,6 +1,8 @@
 //! `/livez`, `/readyz` and `nokv health` on real nodes that start, return, are cut off or are removed.
 //! `readiness_model.rs` tests the rule itself.
 
+use nokv_proto::nokvpb::placement_client::PlacementClient;
+use nokv_proto::nokvpb::{ViewRequest, ViewResponse};
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
@@ -63,6 +65,30 @@ fn an_unreachable_and_a_removed_node_are_unready() {
     [&first, &second].into_iter().for_each(until_ready);
     first.does(&["store", "remove", "20"]);
     until_unready(ports(&second), &["was removed", "no longer a member"]);
+}
+
+#[test]
+fn a_ready_node_is_told_only_of_itself_and_of_absent_stores() {
+    let (folder, runtime) = (TempDir::new().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let first = Node::start(&folder.path().join("1"), &["--replicas", "1"]);
+    let flags = ["--join", &first.address, "--store-id", "20", "--no-placement"];
+    let second = Node::start(&folder.path().join("2"), &flags);
+    let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", first.address)).unwrap();
+    let mut client = PlacementClient::new(runtime.block_on(channel.connect()).unwrap());
+    let mut is_told_of = |expected: &[u64]| {
+        let mut request = tonic::Request::new(ViewRequest::default());
+        request.metadata_mut().insert("nokv-ready-store", 1_u64.into());
+        let Ok(mut view) = runtime.block_on(client.view(request)).map(tonic::Response::into_inner) else {
+            return false;
+        };
+        let stores = Vec::from_iter(view.stores.drain(..).map(|it| it.store.unwrap().id));
+        assert_eq!(view, ViewResponse { cluster_id: view.cluster_id, ..ViewResponse::default() });
+        stores == expected
+    };
+    until_ready(&second);
+    until("a running store is left out", || is_told_of(&[1]));
+    second.kill();
+    until("an absent store is listed", || is_told_of(&[1, 20]));
 }
 
 #[test]

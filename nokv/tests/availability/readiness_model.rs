@@ -1,6 +1,7 @@
 //! The rule of readiness against a model of three nodes, of which one returns with its disk or without.
 //! When it turns ready, any other node can be stopped; it then stays ready until the quorum is gone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -177,6 +178,30 @@ fn first_failure() -> Option<(&'static str, u64, Start)> {
 #[test]
 fn a_ready_node_lets_the_next_one_stop_and_stays_ready() {
     assert_eq!(first_failure(), None);
+}
+
+#[test]
+fn a_ready_node_reads_its_replicas_only_after_a_change_and_misses_no_fault() {
+    for (is_electing, down) in [(true, vec![]), (false, vec![1, 2])] {
+        let (mut judge, mut now) = (Judge::new(ME, false), Duration::ZERO);
+        // The number of walks in 11 seconds, and the last verdict.
+        let mut rounds = |is_electing: bool, down: &[u64]| {
+            let group = Group { id: 1, voters: vec![1, 2, ME], committed: 0, applied: None, is_electing };
+            let mut walks = 0;
+            for _ in 0..11 {
+                let absent = BTreeSet::from_iter(down.iter().copied());
+                let is_needed = judge.needs_replicas(is_electing.into(), &absent);
+                let here = Vec::from_iter(is_needed.then(|| group.replica(true, 0)));
+                (walks, now) = (walks + here.len(), now + Duration::from_secs(1));
+                let _ = judge.judge(&Evidence { cluster: Cluster::Static, absent, elsewhere: Vec::new(), here }, now);
+            }
+            (walks, judge.is_ready())
+        };
+        assert!(rounds(false, &[]).1);
+        assert_eq!(rounds(false, &[]), (0, true));
+        assert_eq!(rounds(false, &[1]), (1, true));
+        assert_eq!(rounds(is_electing, &down), (11, false));
+    }
 }
 
 #[test]

@@ -171,7 +171,7 @@ impl Peer {
         let term = hard_state.term;
         let state = DelegateState { region: region.clone(), peer: me, role: Role::Follower, term, leader: None };
         let delegate = ReadDelegate::new(context.slot, state).with_wall_lead(context.wall_lead.clone());
-        let delegate = Arc::new(delegate.reporting_to(context.delegates.new_leaders().clone()));
+        let delegate = Arc::new(delegate.reporting_to(&context.delegates));
         delegate.set_progress(apply.applied_index, hard_state.commit, raw.raft.raft_log.last_index());
         Ok(Self {
             apply: ApplyProgress::new(apply),

@@ -9,6 +9,10 @@ use nokv_proto::nokvpb::{RaftRole, RegionOnStore, StoreView, ViewResponse};
 use nokv_proto::view::StoreCondition;
 use nokv_raftstore::{PLACEMENT_REGION, RegionStatus, Role};
 
+/// With a store's id in this header, placement's view has only the conditions of that store and of the absent ones.
+/// Release 0.3 ignores it.
+pub(crate) const READY_STORE_HEADER: &str = "nokv-ready-store";
+
 /// A replica, as its store reports it.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
@@ -73,7 +77,7 @@ pub enum Cluster {
     Static,
     /// No leader has answered.
     Leaderless,
-    /// The view of its leader.
+    /// The view of its leader. While the node is ready, only the conditions of this store and the absent ones.
     Seen(Box<ViewResponse>),
 }
 
@@ -86,7 +90,7 @@ pub struct Evidence {
     pub absent: BTreeSet<u64>,
     /// The leaders on other stores, and their followers that count on this store. Empty while the node is ready.
     pub elsewhere: Vec<Replica>,
-    /// The replicas of this store, read last.
+    /// The replicas of this store, read last. Empty if the judge does not need them.
     pub here: Vec<Replica>,
 }
 
@@ -122,4 +126,9 @@ impl Evidence {
 
 pub(super) fn id_of(view: &StoreView) -> u64 {
     view.store.as_ref().map_or(0, |store| store.id)
+}
+
+/// Whether no quorum can count on such a store.
+pub(crate) fn is_absent(condition: StoreCondition) -> bool {
+    matches!(condition, StoreCondition::Disconnected | StoreCondition::Down | StoreCondition::Tombstone)
 }

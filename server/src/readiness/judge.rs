@@ -65,6 +65,8 @@ pub struct Judge {
     caught_up: BTreeSet<u64>,
     /// Regions of which it had a replica that the cluster has given up.
     obsolete: BTreeSet<u64>,
+    /// The last arguments of `needs_replicas`.
+    seen: Option<(u64, BTreeSet<u64>)>,
 }
 
 impl Judge {
@@ -76,6 +78,13 @@ impl Judge {
     /// The last verdict.
     pub fn is_ready(&self) -> bool {
         self.is_ready
+    }
+
+    /// Whether this round needs [`Evidence::here`]. Replicas that all had a leader and a quorum keep them until one of
+    /// them changes its state, which `state_changes` counts, or other stores are `absent`.
+    pub fn needs_replicas(&mut self, state_changes: u64, absent: &BTreeSet<u64>) -> bool {
+        let before = self.seen.replace((state_changes, absent.clone()));
+        !self.is_ready || !self.leaderless_since.is_empty() || before != self.seen
     }
 
     /// The verdict on a round at the time `now`.

@@ -11,7 +11,6 @@ use nokv_engine::Engine;
 use nokv_proto::nokvpb::admin_client::AdminClient;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{RegionsRequest, ViewRequest};
-use nokv_proto::view::StoreCondition::{Disconnected, Down, Tombstone};
 use nokv_raftstore::{PLACEMENT_REGION, Raftstore, StoreId};
 use nokv_transport::AddressBook;
 use nokv_transport::unary::UnaryChannel;
@@ -19,7 +18,7 @@ use parking_lot::Mutex;
 use slog::{Logger, info};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::evidence::{Cluster, Evidence, Replica, id_of};
+use super::evidence::{Cluster, Evidence, READY_STORE_HEADER, Replica, id_of, is_absent};
 use super::judge::Judge;
 use crate::admin::{PartEnded, StoreHandshake};
 use crate::executor::Executor;
@@ -95,7 +94,7 @@ impl<E: Engine> Watcher<E> {
     async fn keep_judging(&self) {
         let (mut judge, began) = (Judge::new(self.store(), self.is_new), Instant::now());
         loop {
-            let evidence = self.gather(!judge.is_ready()).await;
+            let evidence = self.gather(&mut judge).await;
             let verdict = judge.judge(&evidence, began.elapsed()).map_err(|why| why.to_string());
             let old_disk = self.executor.disk_check.admit().err().map(|error| error.to_string());
             let second_cluster = self.handshake.second_cluster().map(|problem| problem.text());
@@ -122,16 +121,15 @@ impl<E: Engine> Watcher<E> {
         self.executor.raftstore().store_id().0
     }
 
-    async fn gather(&self, lists: bool) -> Evidence {
-        let cluster = self.ask_placement().await;
+    async fn gather(&self, judge: &mut Judge) -> Evidence {
+        let lists = !judge.is_ready();
+        let cluster = self.ask_placement(lists).await;
         let (mut absent, mut asked) = (BTreeSet::new(), Vec::new());
         match &cluster {
             Cluster::Static => asked.extend(self.book.entries().into_iter().map(|(store, _)| store.0)),
             Cluster::Leaderless => {}
             Cluster::Seen(view) => {
-                absent.extend(
-                    view.stores.iter().filter(|it| matches!(it.state(), Disconnected | Down | Tombstone)).map(id_of),
-                );
+                absent.extend(view.stores.iter().filter(|it| is_absent(it.state())).map(id_of));
                 asked.extend(view.stores.iter().map(id_of).filter(|id| lists && !absent.contains(id)));
             }
         }
@@ -141,15 +139,22 @@ impl<E: Engine> Watcher<E> {
             absent.extend(answer.is_none().then_some(store));
             elsewhere.extend(answer.into_iter().flatten());
         }
-        let here = self.placement.iter().chain([self.executor.raftstore()]).flat_map(Raftstore::regions);
+        let raftstores = self.placement.iter().chain([self.executor.raftstore()]);
+        // Counted first, so that a change during the walk is seen in the next round.
+        let walks = judge.needs_replicas(raftstores.clone().map(Raftstore::state_changes).sum(), &absent);
+        let here = raftstores.filter(|_| walks).flat_map(Raftstore::regions);
         Evidence { cluster, absent, elsewhere, here: here.map(|status| Replica::here(&status)).collect() }
     }
 
-    async fn ask_placement(&self) -> Cluster {
+    async fn ask_placement(&self, in_full: bool) -> Cluster {
         let Some(link) = &self.link else { return Cluster::Static };
         let view = link.ask(|leader: PlacementLeader| async move {
             let mut client = PlacementClient::new(leader.channel()).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            client.view(ViewRequest { cluster_id: leader.cluster_id, ended_max: 0 }).await
+            let mut request = tonic::Request::new(ViewRequest { cluster_id: leader.cluster_id, ended_max: 0 });
+            if !in_full {
+                request.metadata_mut().insert(READY_STORE_HEADER, self.store().into());
+            }
+            client.view(request).await
         });
         match timeout(ANSWER_MAX, view).await {
             Ok(Ok(view)) if self.handshake.may_belong_to(view.cluster_id) => Cluster::Seen(Box::new(view)),

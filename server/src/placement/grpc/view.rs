@@ -7,6 +7,7 @@ use nokv_engine::Engine;
 use nokv_percolator::WaitFor;
 use nokv_placement::schedule::{Ended, Operator};
 use nokv_placement::state::{Command, HolderRecord, State, StoreRecord, replication_lag_ms, seconds_left};
+use nokv_proto::metapb::Store;
 use nokv_proto::nokvpb::grants_server::Grants;
 use nokv_proto::nokvpb::placement_server::Placement as PlacementCalls;
 use nokv_proto::nokvpb::replication_record::Role;
@@ -27,6 +28,7 @@ use crate::audit::AuditedChange;
 use crate::placement::leader::health::StoreHealth;
 use crate::placement::leader::leader_state::LeaderState;
 use crate::placement::{Placement, PlacementError};
+use crate::readiness::{READY_STORE_HEADER, is_absent};
 use crate::service::{wait_from_wire, wait_to_wire};
 
 /// Placement under our own name.
@@ -62,10 +64,16 @@ impl<E: Engine> Grants for ViewService<E> {
 #[tonic::async_trait]
 impl<E: Engine> PlacementCalls for ViewService<E> {
     async fn view(&self, request: Request<ViewRequest>) -> Result<Response<ViewResponse>, Status> {
+        let ready = request.metadata().get(READY_STORE_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
         let request = request.into_inner();
         let cluster_id = self.0.check_cluster(Some(&header(request.cluster_id)))?;
         let ended_max = usize::try_from(request.ended_max).unwrap_or(usize::MAX);
         self.0.check_not_stalled()?;
+        if let Some(ready) = ready.map(StoreId) {
+            let stores =
+                self.0.look(|leader| conditions(leader, &self.0.inner.health.lock(), ready, self.0.now_ms()))?;
+            return Ok(Response::new(ViewResponse { cluster_id, stores, ..ViewResponse::default() }));
+        }
         let (members, leader) = self.0.members();
         let view = self.0.judged(|leader, health, now_ms| {
             let present_ms = leader.allocator.lock().present_ms(self.0.reading());
@@ -198,6 +206,18 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, present_ms: u64
         replication_lag_ms: replication_lag_ms(link, present_ms),
         ..ViewResponse::default()
     }
+}
+
+/// All that the store `ready` needs to stay so: its own condition, and that of the absent stores.
+fn conditions(leader: &LeaderState, health: &StoreHealth, ready: StoreId, now_ms: u64) -> Vec<StoreView> {
+    let all = leader.state.stores().map(|it| (it.id(), health.condition(leader, it.id(), now_ms).0));
+    all.filter(|(id, condition)| *id == ready || is_absent(*condition))
+        .map(|(id, condition)| StoreView {
+            store: Some(Store { id: id.0, ..Store::default() }),
+            condition: condition.word().to_owned(),
+            ..StoreView::default()
+        })
+        .collect()
 }
 
 /// Who holds the safe point back for a time, which is counted by the clock of timestamps.

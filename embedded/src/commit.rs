@@ -9,13 +9,13 @@
 //! What survives a crash is a prefix of the batches in their order. So the bound of timestamps needs no sync of its
 //! own: it lies in the batch of the first commit that needs it, and none survives without it.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nokv_clock::{AllocateError, Allocator, ClockReading, Decision};
 use nokv_engine::{EmbeddedRecord, Engine, WriteBatch};
+pub(crate) use nokv_percolator::OwnWrite as Write;
 use nokv_percolator::{
     Assertion, AssertionLevel, CommitBy, Key, KeyGuard, Mutation, MutationOp, Outcome, Prewrite, Timestamp,
     newest_commit,
@@ -30,15 +30,6 @@ use crate::recent_commits::RecentCommits;
 use crate::store::Store;
 use crate::written_sample::WrittenSample;
 use crate::{Error, Result, Snapshot};
-
-/// A transaction's change of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Write {
-    Put(Bytes),
-    Delete,
-    /// No change, but nobody else may commit the key meanwhile.
-    Lock,
-}
 
 /// State of whoever commits.
 #[derive(Debug)]
@@ -86,7 +77,7 @@ struct Prewritten {
 }
 
 impl<E: Engine> Store<E> {
-    /// Commits `writes`, of which there is at least one, and returns the commit timestamp. They rest on what was
+    /// Commits `writes`, one or more in key order, and returns the commit timestamp. They rest on what was
     /// `read`; `None`: on nothing.
     ///
     /// # Errors
@@ -94,7 +85,7 @@ impl<E: Engine> Store<E> {
     pub(crate) fn commit(
         &self,
         read: Option<&Snapshot<E>>,
-        writes: BTreeMap<Key, Write>,
+        writes: impl IntoIterator<Item = (Key, Write)>,
         durability: Durability,
     ) -> Result<Timestamp> {
         let mutations: Vec<Mutation> = writes.into_iter().map(|(key, write)| mutation(key, write)).collect();

@@ -52,7 +52,10 @@ impl<E: Engine> Transaction<E> {
         savepoints.truncate(at + 1);
         let Some((_, changes, bytes)) = savepoints.last().copied() else { return Ok(()) };
         for (key, before) in self.history.replaced.split_off(changes).into_iter().rev() {
-            self.set(&key, before);
+            match before {
+                Some(write) => drop(self.writes.insert(key.into_encoded(), write)),
+                None => self.writes.undo(&key.into_encoded()),
+            }
         }
         self.bytes = bytes;
         Ok(())

@@ -266,7 +266,7 @@ impl<E: Engine> Space<E> {
         let key = Key::encode(&self.checked_key(key)?);
         let store = self.db.store();
         self.check(Timestamp::MAX)?;
-        store.commit(None, [(key, write)].into(), store.options.durability)
+        store.commit(None, [(key, write)], store.options.durability)
     }
 
     /// What a value becomes that is put now.

@@ -97,7 +97,11 @@ impl<E: Engine> SpaceTransaction<'_, E> {
     pub fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let (whole_key, at) = (self.space.checked_key(key.as_ref())?, self.space.judged_at(&self.txn.snapshot)?);
         let encoded = Key::encode(&whole_key);
-        let reads = self.txn.snapshot.reads().filter(|_| !matches!(self.txn.writes.get(&encoded), Some(Write::Put(_))));
+        let reads = self
+            .txn
+            .snapshot
+            .reads()
+            .filter(|_| !matches!(self.txn.writes.get(encoded.as_encoded()), Some(Write::Put(_))));
         let Some(bytes) = self.txn.get_encoded(encoded)? else { return Ok(None) };
         if let Some(reads) = reads {
             reads.note_entry(&whole_key, &bytes, at);
@@ -179,7 +183,7 @@ impl<E: Engine> SpaceTransaction<'_, E> {
     /// # Errors
     /// As [`SpaceTransaction::put`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
-        if self.txn.writes.contains_key(&Key::encode(&self.space.checked_key(key.as_ref())?)) {
+        if self.txn.writes.contains_key(Key::encode(&self.space.checked_key(key.as_ref())?).as_encoded()) {
             return Ok(());
         }
         self.write(key.as_ref(), Write::Lock)

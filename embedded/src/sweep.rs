@@ -4,6 +4,7 @@
 //! A step reads a page and removes what it may in a transaction: an entry that was written anew meanwhile is a
 //! conflict, and the page is read again.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -186,7 +187,7 @@ impl<E: Engine> Page<E> {
         if self.expired.is_empty() {
             return Ok(());
         }
-        let writes = self.expired.iter().map(|key| (Key::encode(key), Write::Delete)).collect();
+        let writes: BTreeMap<_, _> = self.expired.iter().map(|key| (Key::encode(key), Write::Delete)).collect();
         store.commit(Some(&self.snapshot), writes, Durability::Buffered).map(drop)
     }
 }
@@ -196,7 +197,7 @@ fn forget<E: Engine>(store: &Store<E>, dropped: &Dropped) -> Result<()> {
     if !dropped.is_over(store.present()) {
         return Ok(());
     }
-    let writes = [(Key::encode(&dropped.key()), Write::Delete)].into();
+    let writes = [(Key::encode(&dropped.key()), Write::Delete)];
     store.commit(None, writes, Durability::Buffered).map(drop)
 }
 

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
-use std::sync::OnceLock;
 
 use bytes::Bytes;
 use nokv_engine::{Engine, RocksEngine};
@@ -25,9 +24,8 @@ use crate::{Db, Durability, Error, InvalidInput, Range, Result, Snapshot};
 pub struct Transaction<E: Engine = RocksEngine> {
     db: Db<E>,
     pub(crate) snapshot: Snapshot<E>,
-    pub(crate) writes: BTreeMap<Key, Write>,
-    /// The same for ranges, from the first range on.
-    scanned: OnceLock<OwnWrites>,
+    /// By their encoded keys.
+    pub(crate) writes: OwnWrites,
     /// Sum of the lengths of all keys and values written, as a cluster counts them.
     pub(crate) bytes: usize,
     pub(crate) history: History,
@@ -35,7 +33,7 @@ pub struct Transaction<E: Engine = RocksEngine> {
 
 impl<E: Engine> Transaction<E> {
     pub(crate) fn new(db: Db<E>, snapshot: Snapshot<E>) -> Self {
-        Self { db, snapshot, writes: BTreeMap::new(), scanned: OnceLock::new(), bytes: 0, history: History::default() }
+        Self { db, snapshot, writes: OwnWrites::default(), bytes: 0, history: History::default() }
     }
 
     /// The timestamp of the snapshot that it reads.
@@ -57,7 +55,7 @@ impl<E: Engine> Transaction<E> {
     }
 
     pub(crate) fn get_encoded(&self, key: Key) -> Result<Option<Bytes>> {
-        match self.writes.get(&key) {
+        match self.writes.get(key.as_encoded()) {
             Some(Write::Put(value)) => Ok(Some(value.clone())),
             Some(Write::Delete) => Ok(None),
             Some(Write::Lock) | None => self.snapshot.get_encoded(key),
@@ -134,7 +132,7 @@ impl<E: Engine> Transaction<E> {
     /// # Errors
     /// As [`Transaction::put`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
-        if self.writes.contains_key(&checked_key(key.as_ref())?) {
+        if self.writes.contains_key(checked_key(key.as_ref())?.as_encoded()) {
             return Ok(());
         }
         self.write(key.as_ref(), Write::Lock)
@@ -159,8 +157,9 @@ impl<E: Engine> Transaction<E> {
         if self.writes.is_empty() {
             return Ok(self.start_ts());
         }
+        let writes = self.writes.into_sorted().into_iter().map(|(key, write)| (Key::from_encoded(key), write));
         // The snapshot holds the safe point back until the end: a deletion that was collected would hide a conflict.
-        self.db.store().commit(Some(&self.snapshot), self.writes, durability)
+        self.db.store().commit(Some(&self.snapshot), writes, durability)
     }
 
     /// Rolls the transaction back. Equivalent to dropping it.
@@ -176,52 +175,24 @@ impl<E: Engine> Transaction<E> {
     }
 
     fn buffer(&mut self, user_key: &[u8], key: Key, write: Write) -> Result<()> {
-        let size = |write: &Write| user_key.len() + if let Write::Put(value) = write { value.len() } else { 0 };
-        let old = self.writes.get(&key);
+        let added = user_key.len() + if let Write::Put(value) = &write { value.len() } else { 0 };
+        let old = self.writes.get(key.as_encoded());
         let keys = self.writes.len() + usize::from(old.is_none());
-        let bytes = self.bytes + size(&write) - old.map_or(0, size);
+        let replaced = old.map_or(0, |old| user_key.len() + if let Write::Put(value) = old { value.len() } else { 0 });
+        let bytes = self.bytes + added - replaced;
         let options = &self.db.store().options;
         let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
         if keys > keys_max || bytes > bytes_max {
             return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
         }
         self.bytes = bytes;
-        let before = self.set(&key, Some(write));
+        let before = self.writes.insert(key.clone().into_encoded(), write);
         self.history.note(&key, before);
         Ok(())
     }
 
-    /// Replaces or removes the write of `key`, and returns the previous one.
-    pub(crate) fn set(&mut self, key: &Key, write: Option<Write>) -> Option<Write> {
-        let hides = |write: Option<&Write>| write.is_some_and(|write| *write != Write::Lock);
-        if let Some(own) = self.scanned.get_mut() {
-            match &write {
-                Some(write) if hides(Some(write)) => note(own, key, write),
-                _ if hides(self.writes.get(key)) => own.undo(&key.clone().into_encoded()),
-                _ => {}
-            }
-        }
-        match write {
-            Some(write) => self.writes.insert(key.clone(), write),
-            None => self.writes.remove(key),
-        }
-    }
-
     /// Its writes so far, for a range; `None` if there are none.
     pub(crate) fn own_writes(&self) -> Option<OwnWritesView> {
-        let indexed = || {
-            let mut own = OwnWrites::default();
-            self.writes.iter().for_each(|(key, write)| note(&mut own, key, write));
-            own
-        };
-        (!self.writes.is_empty()).then(|| self.scanned.get_or_init(indexed).view())
-    }
-}
-
-fn note(own: &mut OwnWrites, key: &Key, write: &Write) {
-    match write {
-        Write::Put(value) => own.write(key.clone().into_encoded(), Some(value.clone())),
-        Write::Delete => own.write(key.clone().into_encoded(), None),
-        Write::Lock => {}
+        (!self.writes.is_empty()).then(|| self.writes.view())
     }
 }

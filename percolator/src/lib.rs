@@ -33,7 +33,7 @@
 //! | `garbage.rs` | the garbage among the records of a key |
 //! | `lock_walk.rs` | walking a range's locks, a bounded number at a time |
 //! | `outcome.rs`, `key_error.rs`, `error.rs` | results: effects, refusals, failures |
-//! | `own_writes.rs` | a transaction's buffered writes, as its scans see them |
+//! | `own_writes.rs` | a transaction's buffered writes, and how its scans see them |
 //! | `wait_for.rs` | transactions that wait for each other |
 //! | `latches/` | order of commands on the same keys |
 //! | `in_memory_locks.rs` | locks that are not records yet; the largest timestamp of a read on this store |
@@ -102,7 +102,7 @@ pub use nokv_engine::{ShownKey, as_key, without_marks};
 #[doc(hidden)]
 pub use nokv_engine::{fail_point, failpoint};
 pub use outcome::Outcome;
-pub use own_writes::{OwnWrites, OwnWritesView, Span};
+pub use own_writes::{OwnWrite, OwnWrites, OwnWritesView, Span};
 #[doc(hidden)]
 pub use read_point::failpoints as read_failpoints;
 pub use read_point::{Isolation, ReadPoint};

@@ -1,5 +1,5 @@
-//! A transaction's buffered writes as its scans see them, for the client and the embedded store alike. A page of a scan
-//! costs what it returns, however much the transaction has written.
+//! A transaction's buffered writes, for the client and the embedded store alike. They are kept as scans need them, so a
+//! page of a scan costs what it returns, however much the transaction has written.
 //!
 //! ```text
 //!   snapshot   a   b   c   d   e   f
@@ -13,6 +13,7 @@
 //!
 //! Keys are in any form that keeps their order. The maps are persistent, so a view costs nothing and never changes.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -49,11 +50,24 @@ impl Span {
     }
 }
 
-/// The puts and deletions of one transaction, and the gaps that its scans have found.
+/// A transaction's change of a key.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnWrite<V = Bytes> {
+    /// Sets it to this value.
+    Put(V),
+    /// Deletes it.
+    Delete,
+    /// No change, but nobody else may commit the key meanwhile.
+    Lock,
+}
+
+/// The puts, deletions and locks of one transaction, at most one for a key, and the gaps that its scans have found.
 #[derive(Debug, Default)]
 pub struct OwnWrites {
     puts: OrdMap<Bytes, Bytes>,
     deletions: OrdSet<Bytes>,
+    locks: BTreeSet<Bytes>,
     /// Shared with the views that were taken since the last undo: what is hidden in them is hidden now.
     gaps: Arc<Mutex<Gaps>>,
 }
@@ -74,19 +88,104 @@ struct Gaps(OrdMap<Bytes, Bytes>);
 impl OwnWrites {
     /// Notes that `key` has `value`; `None`: it is deleted.
     pub fn write(&mut self, key: Bytes, value: Option<Bytes>) {
-        if let Some(value) = value {
-            self.deletions.remove(&key);
-            self.puts.insert(key, value);
-        } else {
-            self.puts.remove(&key);
-            self.deletions.insert(key);
+        self.insert(key, value.map_or(OwnWrite::Delete, OwnWrite::Put));
+    }
+
+    /// Notes that `key` has the value of the snapshot again, and is not locked.
+    pub fn undo(&mut self, key: &Bytes) {
+        self.remove(key);
+    }
+
+    /// Replaces the write of `key`, and returns the previous one.
+    #[doc(hidden)]
+    pub fn insert(&mut self, key: Bytes, write: OwnWrite) -> Option<OwnWrite> {
+        match write {
+            OwnWrite::Put(value) => {
+                let other = self.take_deletion(&key).or_else(|| self.take_lock(&key));
+                self.puts.insert(key, value).map(OwnWrite::Put).or(other)
+            }
+            OwnWrite::Delete => {
+                let other = self.take_put(&key).or_else(|| self.take_lock(&key));
+                self.deletions.insert(key).map(|_| OwnWrite::Delete).or(other)
+            }
+            OwnWrite::Lock => {
+                let before = self.remove(&key);
+                self.locks.insert(key);
+                before
+            }
         }
     }
 
-    /// Notes that `key` has the value of the snapshot again.
-    pub fn undo(&mut self, key: &Bytes) {
-        self.puts.remove(key);
-        self.deletions.remove(key);
+    /// The write of `key`.
+    #[doc(hidden)]
+    pub fn get(&self, key: &[u8]) -> Option<OwnWrite<&Bytes>> {
+        let put = self.puts.get(key).map(OwnWrite::Put);
+        put.or_else(|| self.deletions.contains(key).then_some(OwnWrite::Delete))
+            .or_else(|| self.locks.contains(key).then_some(OwnWrite::Lock))
+    }
+
+    /// True if `key` is written or locked.
+    #[doc(hidden)]
+    pub fn contains_key(&self, key: &[u8]) -> bool {
+        self.get(key).is_some()
+    }
+
+    /// The number of keys.
+    #[doc(hidden)]
+    pub fn len(&self) -> usize {
+        self.puts.len() + self.deletions.len() + self.locks.len()
+    }
+
+    /// True if there is no key.
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The first key that is written, or if there is none, the first that is only locked.
+    #[doc(hidden)]
+    pub fn primary(&self) -> Option<&Bytes> {
+        let written = self.puts.get_min().map(|(key, _)| key).into_iter().chain(self.deletions.get_min());
+        written.min().or_else(|| self.locks.first())
+    }
+
+    /// All keys, in no particular order.
+    #[doc(hidden)]
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.puts.keys().chain(&self.deletions).chain(&self.locks)
+    }
+
+    /// All writes, in the order of their keys.
+    #[doc(hidden)]
+    pub fn into_sorted(self) -> Vec<(Bytes, OwnWrite)> {
+        let mut writes = Vec::with_capacity(self.len());
+        writes.extend(self.puts.into_iter().map(|(key, value)| (key, OwnWrite::Put(value))));
+        writes.extend(self.deletions.into_iter().map(|key| (key, OwnWrite::Delete)));
+        writes.extend(self.locks.into_iter().map(|key| (key, OwnWrite::Lock)));
+        // The stable sort merges the three runs.
+        writes.sort_by(|(a, _), (b, _)| a.cmp(b));
+        writes
+    }
+
+    fn remove(&mut self, key: &Bytes) -> Option<OwnWrite> {
+        let hiding = self.take_put(key).or_else(|| self.take_deletion(key));
+        hiding.inspect(|_| self.uncover(key)).or_else(|| self.take_lock(key))
+    }
+
+    fn take_put(&mut self, key: &Bytes) -> Option<OwnWrite> {
+        self.puts.remove(key).map(OwnWrite::Put)
+    }
+
+    fn take_deletion(&mut self, key: &Bytes) -> Option<OwnWrite> {
+        self.deletions.remove(key).map(|_| OwnWrite::Delete)
+    }
+
+    fn take_lock(&mut self, key: &Bytes) -> Option<OwnWrite> {
+        self.locks.remove(key).then_some(OwnWrite::Lock)
+    }
+
+    /// Takes `key`, which no write hides any more, out of the gaps.
+    fn uncover(&mut self, key: &Bytes) {
         let mut gaps = self.gaps.lock().clone();
         if let Some(gap) = gaps.around(key) {
             gaps.0.remove(&gap.start);
@@ -221,4 +320,32 @@ impl Gaps {
 
 fn later_end<'e>(a: &'e Bytes, b: &'e Bytes) -> &'e Bytes {
     std::cmp::max_by_key(a, b, |end| (end.is_empty(), *end))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_writes_behave_as_one_map() {
+        for seed in 0..100 {
+            let (mut own, mut model) = (OwnWrites::default(), BTreeMap::new());
+            let mut random = fastrand::Rng::with_seed(seed);
+            for step in 0..seed * 6 {
+                let key = Bytes::from(random.u64(..=seed * 2).to_string());
+                assert_eq!(own.contains_key(&key), model.contains_key(&key));
+                let put = OwnWrite::Put(step.to_string().into());
+                match random.choice([Some(put), Some(OwnWrite::Delete), Some(OwnWrite::Lock), None]).unwrap() {
+                    Some(write) => assert_eq!(own.insert(key.clone(), write.clone()), model.insert(key, write)),
+                    None => assert_eq!(own.remove(&key), model.remove(&key)),
+                }
+                let primary = model.iter().min_by_key(|(_, write)| **write == OwnWrite::Lock);
+                assert_eq!((own.len(), own.primary()), (model.len(), primary.map(|(key, _)| key)));
+            }
+            assert!(own.keys().collect::<BTreeSet<_>>().into_iter().eq(model.keys()));
+            assert_eq!(own.into_sorted(), Vec::from_iter(model));
+        }
+    }
 }

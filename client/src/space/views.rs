@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
-use nokv_percolator::{Span, Timestamp};
+use nokv_percolator::{OwnWrite, Span, Timestamp};
 use nokv_spaces::{span_of, span_of_prefix};
 
 use crate::error::{Error, Result};
@@ -18,7 +18,6 @@ use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
 use crate::space::merge::{Merge, Reader};
 use crate::space::{Space, WithTtl, read};
-use crate::txn::mutation::Write;
 use crate::txn::transaction::Transaction;
 
 /// Most entries that a page has beyond the limit of its scan.
@@ -48,7 +47,7 @@ impl Transaction {
         let found = read(key, bytes, at)?;
         if let Some((_, Some(ttl))) = &found {
             self.record(|reads| {
-                if !matches!(self.writes.get(whole_key), Some(Write::Put(_))) {
+                if !matches!(self.writes.get(whole_key), Some(OwnWrite::Put(_))) {
                     let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
                     reads.add_expiry(key, at.physical_ms().saturating_add(ttl_ms));
                 }

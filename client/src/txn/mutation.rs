@@ -2,7 +2,7 @@
 //! region, and never again.
 
 use bytes::Bytes;
-use nokv_percolator::Key;
+use nokv_percolator::{Key, OwnWrite, OwnWrites};
 use nokv_proto::kvrpcpb;
 
 use crate::routing::spread::Located;
@@ -50,7 +50,28 @@ impl Mutation {
     }
 }
 
+/// The mutations of a transaction, in the order of their keys.
+pub(super) fn mutations_of(writes: OwnWrites) -> Vec<Mutation> {
+    writes.into_sorted().into_iter().map(|(key, write)| Mutation { key, write: Write::from_own(write) }).collect()
+}
+
 impl Write {
+    fn from_own(write: OwnWrite) -> Self {
+        match write {
+            OwnWrite::Put(value) => Write::Put(value),
+            OwnWrite::Delete => Write::Delete,
+            OwnWrite::Lock => Write::Lock,
+        }
+    }
+
+    pub(super) fn into_own(self) -> OwnWrite {
+        match self {
+            Write::Put(value) => OwnWrite::Put(value),
+            Write::Delete => OwnWrite::Delete,
+            Write::Lock => OwnWrite::Lock,
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Write::Put(value) => value.len(),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_percolator::Timestamp;
+use nokv_percolator::{OwnWrite, Timestamp};
 
 use super::held_locks::HeldLocks;
-use super::mutation::{Mutation, Write};
+use super::mutation::Mutation;
 use super::read_set::ReadSet;
 use super::transaction::Transaction;
 use super::two_phase::Begun;
@@ -38,7 +38,7 @@ impl Client {
         &self,
         mut held: HeldLocks,
         first: Bytes,
-        writes: BTreeMap<Bytes, Write>,
+        mutations: Vec<Mutation>,
         reads: Option<Arc<ReadSet>>,
     ) -> Result<Timestamp> {
         let (client, start_ts) = (self.clone(), held.start_ts);
@@ -48,7 +48,6 @@ impl Client {
             let begun = Begun { elapsed, locked, reads, ..Begun::at(start_ts) };
             // The primary of a first lock request that failed is no key of the transaction.
             let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
-            let mutations: Vec<_> = writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
             let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum::<usize>() + read_bytes);
             let outcome = client.commit_mutations(&primary, mutations, begun, budget).await;
             if outcome.as_ref().err().is_none_or(|error| error.unconfirmed_commit().is_some()) {
@@ -97,9 +96,9 @@ impl Transaction {
         }
         for key in keys {
             match self.writes.get(&key) {
-                Some(Write::Put(value)) => drop(values.insert(key, value.clone())),
-                Some(Write::Delete) => drop(values.remove(&key)),
-                Some(Write::Lock) | None => {}
+                Some(OwnWrite::Put(value)) => drop(values.insert(key, value.clone())),
+                Some(OwnWrite::Delete) => drop(values.remove(&key)),
+                Some(OwnWrite::Lock) | None => {}
             }
         }
         Ok(values)
@@ -117,7 +116,7 @@ impl Transaction {
 
     /// Locks what is not locked yet; its values if asked for.
     async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
-        let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(*key)).collect();
+        let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(key)).collect();
         let mut outcome = new.iter().try_for_each(|key| self.lock_key(key)).map(|()| BTreeMap::new());
         if let (Ok(_), Some(held)) = (&outcome, &mut self.held) {
             outcome = self.client.lock_for(held, keys.clone(), returns_values).await;

@@ -1,10 +1,9 @@
 //! Ranges as a transaction sees them: its snapshot, with its own writes over it.
-//! It is read in parts that end after enough own puts, and what it has deleted is read once; see [`OwnWrites`].
+//! It is read in parts that end after enough own puts, and what it has deleted is read once; see [`OwnWritesView`].
 
 use bytes::Bytes;
-use nokv_percolator::{OwnWrites, OwnWritesView, Span, Timestamp};
+use nokv_percolator::{OwnWrite, OwnWritesView, Span, Timestamp};
 
-use super::mutation::Write;
 use super::transaction::Transaction;
 use crate::error::Result;
 use crate::read::scan::{Pair, ScanRange, successor};
@@ -105,7 +104,7 @@ impl Transaction {
         let RangeResult { span, mut rows } = result;
         let has_deletions_beyond = |passed: &ScanRange| {
             let mut beyond = rows.iter().filter(|(key, _)| *key < passed.start || passed.ends_at(key));
-            beyond.any(|(key, _)| self.writes.get(key) == Some(&Write::Delete))
+            beyond.any(|(key, _)| self.writes.get(key) == Some(OwnWrite::Delete))
         };
         let ScanRange { start, end } = passed.filter(|passed| !has_deletions_beyond(passed)).unwrap_or_default();
         let Some(span) = overlap(span, Span { start, end }) else { return };
@@ -129,22 +128,8 @@ impl Transaction {
 
     /// Its writes so far, over the snapshot at `at`.
     fn own_writes(&self, at: Timestamp) -> OwnWritesView {
-        let indexed = || {
-            let mut own = Box::<OwnWrites>::default();
-            self.writes.iter().for_each(|(key, write)| note(&mut own, key, write));
-            own
-        };
-        let own = self.scanned.get_or_init(indexed).view();
+        let own = self.writes.view();
         if at == self.start_ts() { own } else { own.without_gaps() }
-    }
-}
-
-/// Adds a buffered write. A lock never replaces another write, and changes nothing for scans.
-pub(super) fn note(own: &mut OwnWrites, key: &Bytes, write: &Write) {
-    match write {
-        Write::Put(value) => own.write(key.clone(), Some(value.clone())),
-        Write::Delete => own.write(key.clone(), None),
-        Write::Lock => {}
     }
 }
 

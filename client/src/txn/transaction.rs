@@ -3,19 +3,19 @@
 //! `pessimistic`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_percolator::{OwnWrites, Timestamp, failpoint};
+use nokv_percolator::{OwnWrite, OwnWrites, Timestamp, failpoint};
 use nokv_proto::history::Position;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::held_locks::HeldLocks;
 use super::isolation::Isolation;
-use super::mutation::{Mutation, Write};
+use super::mutation::{Mutation, Write, mutations_of};
 use super::read_set::ReadSet;
 use super::two_phase::Begun;
 use crate::client::Client;
@@ -45,9 +45,7 @@ pub struct Transaction {
     began: Instant,
     /// Lower bound of its commit timestamp, if it needs no later one.
     floor: Option<Timestamp>,
-    pub(crate) writes: BTreeMap<Bytes, Write>,
-    /// The same for scans, from the first scan on.
-    pub(crate) scanned: OnceLock<Box<OwnWrites>>,
+    pub(crate) writes: Box<OwnWrites>,
     bytes: usize,
     /// Of a pessimistic transaction.
     pub(crate) held: Option<HeldLocks>,
@@ -91,8 +89,7 @@ impl Client {
             history: self.inner.oracle.history(),
             began,
             floor: None,
-            writes: BTreeMap::new(),
-            scanned: OnceLock::new(),
+            writes: Box::default(),
             bytes: 0,
             held: None,
             reads: is_serializable.then(|| Box::new(Mutex::new(ReadSet::new(self.options())))),
@@ -127,9 +124,9 @@ impl Transaction {
     /// As [`Transaction::get`], at a timestamp from [`Transaction::read_ts`].
     pub(crate) async fn get_as_of(&self, key: &[u8], at: Timestamp) -> Result<Option<Bytes>> {
         match self.writes.get(key) {
-            Some(Write::Put(value)) => Ok(Some(value.clone())),
-            Some(Write::Delete) => Ok(None),
-            Some(Write::Lock) | None => {
+            Some(OwnWrite::Put(value)) => Ok(Some(value.clone())),
+            Some(OwnWrite::Delete) => Ok(None),
+            Some(OwnWrite::Lock) | None => {
                 let value = self.client.get_at(key, at).await?;
                 self.record(|reads| reads.add_key(key, value.as_ref(), None));
                 Ok(value)
@@ -159,9 +156,9 @@ impl Transaction {
         let mut others = Vec::new();
         for key in keys {
             match self.writes.get(key.as_ref()) {
-                Some(Write::Put(value)) => drop(values.insert(Bytes::copy_from_slice(key.as_ref()), value.clone())),
-                Some(Write::Delete) => {}
-                Some(Write::Lock) | None => others.push(key),
+                Some(OwnWrite::Put(value)) => drop(values.insert(Bytes::copy_from_slice(key.as_ref()), value.clone())),
+                Some(OwnWrite::Delete) => {}
+                Some(OwnWrite::Lock) | None => others.push(key),
             }
         }
         let at = self.read_ts().await?;
@@ -230,7 +227,7 @@ impl Transaction {
     /// [`crate::Error::Undetermined`]: read to find out. [`InvalidInput::TransactionTooLarge`] if a serializable
     /// transaction has read more than can be validated.
     pub async fn commit(self) -> Result<Timestamp> {
-        let Some(primary) = self.primary() else { return Ok(self.start_ts) };
+        let Some(primary) = self.writes.primary().cloned() else { return Ok(self.start_ts) };
         let is_in_doubt = self.history != 0 && (self.has_left_history() || self.began.elapsed() > HISTORY_AGE_MAX);
         if !is_in_doubt && self.spaces.values().all(|space| space.is_trusted(&self.client)) {
             return self.commit_with(primary).await;
@@ -271,10 +268,10 @@ impl Transaction {
             self.client = self.client.pinned(&space.pin());
         }
         let reads = self.take_reads()?.map(Arc::new);
+        let mutations = mutations_of(*self.writes);
         if let Some(held) = self.held.take() {
-            return self.client.commit_locked(held, primary, self.writes, reads).await;
+            return self.client.commit_locked(held, primary, mutations, reads).await;
         }
-        let mutations = self.writes.into_iter().map(|(key, write)| Mutation { key, write }).collect();
         let budget = self.client.commit_budget(self.bytes + reads.as_deref().map_or(0, ReadSet::validation_bytes));
         let elapsed = self.began.elapsed();
         // Stores choose no timestamp far above it.
@@ -285,20 +282,14 @@ impl Transaction {
 
     /// Takes back that a key is to be locked.
     pub(crate) fn unlock_key(&mut self, key: &Bytes) {
-        if self.writes.get(key) == Some(&Write::Lock) {
-            self.writes.remove(key);
+        if self.writes.get(key) == Some(OwnWrite::Lock) {
+            self.writes.undo(key);
             self.bytes -= key.len();
         }
     }
 
     /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
-
-    /// The first key that is written, or if there is none, the first that is only locked.
-    fn primary(&self) -> Option<Bytes> {
-        let written = self.writes.iter().find(|(_, write)| **write != Write::Lock);
-        written.or_else(|| self.writes.iter().next()).map(|(key, _)| key.clone())
-    }
 
     fn buffer(&mut self, mutation: Mutation) -> Result<()> {
         match &mutation.write {
@@ -309,16 +300,14 @@ impl Transaction {
         let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
         let old = self.writes.get(&mutation.key);
         let keys = self.writes.len() + usize::from(old.is_none());
-        let replaced = old.map_or(0, |old| mutation.key.len() + old.bytes());
+        let replaced =
+            old.map_or(0, |old| mutation.key.len() + if let OwnWrite::Put(value) = old { value.len() } else { 0 });
         let bytes = self.bytes + mutation.bytes() - replaced;
         if keys > keys_max || bytes > bytes_max {
             return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
         }
         self.bytes = bytes;
-        if let Some(own) = self.scanned.get_mut() {
-            super::scan::note(own, &mutation.key, &mutation.write);
-        }
-        self.writes.insert(mutation.key, mutation.write);
+        self.writes.insert(mutation.key, mutation.write.into_own());
         Ok(())
     }
 }

@@ -131,6 +131,13 @@ pub trait ReadView: Debug + Send + Sync + 'static {
         self.cursor(cf, range)
     }
 
+    /// As [`ReadView::cursor`], for a reader that knows its keys: a move may end at no key instead of passing many of
+    /// the engine's tombstones. So the cursor proves no key absent.
+    #[doc(hidden)]
+    fn impatient_cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
+        self.cursor(cf, range)
+    }
+
     /// The engine's read cache, for this view. A view that wraps another may pass it on only if both show the same in
     /// [`Cf::Write`] and [`Cf::Default`].
     fn cache(&self) -> Option<CacheView<'_>> {

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use rocksdb::{ColumnFamily, DBRawIterator, ReadOptions, Snapshot};
+use rocksdb::{ColumnFamily, DBRawIterator, ErrorKind, ReadOptions, Snapshot};
 
 use super::error::from_rocks;
 use crate::prefix;
@@ -23,6 +23,8 @@ pub struct DiskCursor<'a> {
     iterator: DBRawIterator<'a>,
     /// The range holds no key at all. RocksDB must not be asked: bounds in the wrong order are undefined there.
     is_empty: bool,
+    /// An incomplete move is no error; see [`crate::ReadView::impatient_cursor`].
+    pub(super) may_give_up: bool,
 }
 
 impl<'a> DiskCursor<'a> {
@@ -45,12 +47,18 @@ impl<'a> DiskCursor<'a> {
         let is_one_prefix = cf == Cf::Write && prefix::is_shared(range.start, range.end);
         options.set_total_order_seek(!is_one_prefix);
         let is_empty = !range.end.is_empty() && range.start >= range.end;
-        Self { iterator: snapshot.raw_iterator_cf_opt(family, options), is_empty }
+        Self { iterator: snapshot.raw_iterator_cf_opt(family, options), is_empty, may_give_up: false }
     }
 
     /// Distinguishes an end from an error: the iterator is invalid at both.
     fn checked(&self) -> Result<()> {
-        if self.iterator.valid() { Ok(()) } else { self.iterator.status().map_err(from_rocks) }
+        if self.iterator.valid() {
+            return Ok(());
+        }
+        match self.iterator.status() {
+            Err(error) if self.may_give_up && error.kind() == ErrorKind::Incomplete => Ok(()),
+            status => status.map_err(from_rocks),
+        }
     }
 }
 

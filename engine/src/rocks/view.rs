@@ -15,6 +15,9 @@ use super::write_back::WriteBackBuffer;
 use crate::read_cache::Moment;
 use crate::{CacheView, Cf, KeyRange, MemoryCursor, ReadView, Result};
 
+/// Hidden entries after which an impatient cursor gives up.
+const SKIPPED_ENTRIES_MAX: u64 = 16;
+
 /// Read view of a [`RocksEngine`](super::RocksEngine). Data that a view can see is kept on disk until the view is
 /// dropped: keep it short.
 pub struct RocksView {
@@ -80,6 +83,16 @@ impl ReadView for RocksView {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         Ok(self.cursor_with(cf, range, options))
+    }
+
+    fn impatient_cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<RocksCursor<'_>> {
+        let mut options = ReadOptions::default();
+        options.set_max_skippable_internal_keys(SKIPPED_ENTRIES_MAX);
+        let mut cursor = self.cursor_with(cf, range, options);
+        if let RocksCursor::Disk(cursor) = &mut cursor {
+            cursor.may_give_up = true;
+        }
+        Ok(cursor)
     }
 
     fn cache(&self) -> Option<CacheView<'_>> {

@@ -4,6 +4,7 @@
 use nokv_engine::failpoint::{self, GC_DELETION_FIRST};
 use nokv_engine::{Cf, KeyRange, ReadView, SkippingCursor, Wanted, WriteBatch};
 
+use super::gc_gaps::GcGaps;
 use crate::garbage::{Judge, Verdict};
 use crate::{Error, Key, Outcome, Result, Timestamp, WriteKind, WriteRecord};
 
@@ -65,7 +66,7 @@ impl GcCommand<'_> {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<GcReply>> {
-        self.step(SkippingCursor::without_summaries(view, self.unread())?, Timestamp::MAX)
+        self.step(view, SkippingCursor::without_summaries(view, self.unread())?, Timestamp::MAX)
     }
 
     /// As [`GcCommand::execute`], but skips the ranges whose summaries show no garbage. The reply says nothing about
@@ -74,7 +75,7 @@ impl GcCommand<'_> {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute_skipping<V: ReadView>(&self, view: &V) -> Result<Outcome<GcReply>> {
-        self.step(SkippingCursor::open(view, self.unread(), Wanted::Garbage(self.safe_point.0))?, self.safe_point)
+        self.step(view, SkippingCursor::open(view, self.unread(), Wanted::Garbage(self.safe_point.0))?, self.safe_point)
     }
 
     fn unread(&self) -> KeyRange<'_> {
@@ -82,23 +83,32 @@ impl GcCommand<'_> {
         KeyRange::new(next.unwrap_or_default().max(self.range.start), self.range.end)
     }
 
-    fn step<V: ReadView>(&self, mut cursor: SkippingCursor<'_, V>, quiet_up_to: Timestamp) -> Result<Outcome<GcReply>> {
+    fn step<V: ReadView>(
+        &self,
+        view: &V,
+        mut cursor: SkippingCursor<'_, V>,
+        quiet_up_to: Timestamp,
+    ) -> Result<Outcome<GcReply>> {
         let mut turn = Turn {
             safe_point: self.safe_point,
             key: self.position.0.as_ref().and_then(|stand| stand.key.clone()),
             batch: WriteBatch::new(),
             reply: GcReply { quiet_up_to, ..GcReply::default() },
         };
+        let mut gaps = GcGaps::new(view.cache(), self.safe_point);
         while let Some((key, record)) = cursor.item() {
             let is_full = turn.batch.encoded_bytes() >= self.batch_bytes_max;
             if is_full || turn.reply.seen >= self.records_max as u64 {
                 let stand = Stand { next: key.to_vec(), key: turn.key.take() };
                 turn.reply.next = Some(GcPosition(Some(stand)));
+                gaps.leave_key();
                 return Ok(Outcome { batch: turn.batch, reply: turn.reply });
             }
             turn.record(key, record)?;
+            gaps.pass(key, record)?;
             cursor.advance()?;
         }
+        gaps.leave_key();
         turn.leave_key();
         Ok(Outcome { batch: turn.batch, reply: turn.reply })
     }

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView};
 
 use crate::Result;
-use crate::error::MISSING_VALUE;
 use crate::versions::large_value;
 
 /// Values that are passed before a seek. Older versions of a key lie in between, and may have to be read from blob
@@ -41,7 +40,7 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
             Some(cursor) => cursor,
             None => {
                 let [start, end] = &self.range;
-                let mut cursor = self.view.cursor(Cf::Default, KeyRange::new(start, end))?;
+                let mut cursor = self.view.impatient_cursor(Cf::Default, KeyRange::new(start, end))?;
                 cursor.seek(versioned)?;
                 self.cursor.insert(cursor)
             }
@@ -57,7 +56,7 @@ impl<'v, V: ReadView> LargeValues<'v, V> {
             cursor.seek(versioned)?;
         }
         let found = cursor.value().filter(|_| cursor.key() == Some(versioned));
-        found.map(Bytes::copy_from_slice).ok_or(MISSING_VALUE)
+        found.map_or_else(|| large_value(self.view, versioned), |value| Ok(Bytes::copy_from_slice(value)))
     }
 }
 

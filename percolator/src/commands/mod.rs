@@ -14,7 +14,7 @@
 //! | `check_txn_status.rs`, `txn_heart_beat.rs` | status of a transaction, from its primary; extending its lock |
 //! | `check_secondary_locks.rs` | status of an async-commit transaction, from its secondaries |
 //! | `resolve_lock.rs`, `scan_lock.rs` | resolving its remaining locks; listing old ones |
-//! | `gc.rs` | removing obsolete records |
+//! | `gc.rs`, `gc_gaps.rs` | removing obsolete records; telling scans to skip them |
 //! | `mvcc_by_key.rs` | all records of one key |
 
 mod batch_get;
@@ -25,6 +25,7 @@ mod cleanup;
 mod commit;
 mod commit_at_least;
 mod gc;
+mod gc_gaps;
 mod get;
 mod large_values;
 mod mvcc_by_key;

@@ -1,6 +1,7 @@
 //! The growth suite: every read and transaction method on RocksDB, at one and ten times the live data, the history and
 //! the size of the transaction. `--nocapture` prints the measurements.
 
+mod first_reads;
 mod fixture;
 mod operations;
 

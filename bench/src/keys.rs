@@ -1,6 +1,7 @@
 //! Keys of operations: by number, drawn as in the field's benchmarks, written with leading zeros. Numbers of a skewed
 //! distribution are scattered over the key space, so that hot keys are not neighbours.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
@@ -70,7 +71,22 @@ impl Keys {
         key(number, self.key_bytes)
     }
 
-    fn number(&mut self, random: &mut SmallRng) -> u64 {
+    /// The key with this number.
+    pub fn key(&self, number: u64) -> Bytes {
+        key(number, self.key_bytes)
+    }
+
+    /// The range of `rows` keys from the one with this number on, as far as its side goes. A scan needs an end: etcd
+    /// counts all keys of a range, whatever the limit.
+    pub fn range(&self, number: u64, rows: usize) -> Range<Bytes> {
+        let (start, end) = (self.key(number), self.key(number.saturating_add((rows as u64).saturating_mul(2))));
+        // A number with more digits does not sort behind this one.
+        let end = if end.len() == start.len() { end } else { start.iter().take(1).map(|side| side + 1).collect() };
+        start..end
+    }
+
+    /// The number of the next key.
+    pub fn number(&mut self, random: &mut SmallRng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.random_range(0..self.count),
             Distribution::Zipfian => scatter(self.rank(random), self.count),
@@ -131,6 +147,18 @@ mod tests {
     fn keys_have_their_size_and_lie_on_both_sides_of_m() {
         assert_eq!(key(7, 16).len(), 16);
         assert!(key(8, 16) < Bytes::from_static(b"m") && key(7, 16) > Bytes::from_static(b"m"));
+    }
+
+    #[test]
+    fn the_range_of_a_scan_holds_its_rows_and_no_more() {
+        for key_bytes in [3, 16] {
+            let keys = Keys::new(Distribution::Uniform, 100, key_bytes, 0);
+            let stored: BTreeSet<Bytes> = (0..100).map(|number| keys.key(number)).collect();
+            for first in 0..100 {
+                let expected = (first..100).step_by(2).take(8).map(|number| keys.key(number));
+                assert!(stored.range(keys.range(first, 8)).cloned().eq(expected), "from {first}");
+            }
+        }
     }
 
     #[test]

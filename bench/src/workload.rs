@@ -2,6 +2,7 @@
 //! 2010, over transactions of one key.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -83,8 +84,8 @@ pub enum Operation {
     GetAt(Bytes),
     /// Read from any member.
     StaleGet(Bytes),
-    /// Read so many rows from here.
-    Scan(Bytes, usize),
+    /// Read at most so many rows of this range.
+    Scan(Range<Bytes>, usize),
     /// Write these in one transaction.
     Txn(Vec<(Bytes, Bytes)>),
     /// Read and write in one transaction.
@@ -131,7 +132,8 @@ impl Operations {
 
     /// The next one.
     pub fn draw(&mut self, random: &mut SmallRng) -> Operation {
-        let key = self.keys.choose(random);
+        let number = self.keys.number(random);
+        let key = self.keys.key(number);
         let reads = |percent: u32, random: &mut SmallRng| random.random_ratio(percent, 100);
         match self.workload {
             Workload::RawPut => Operation::RawPut(key, self.value(random)),
@@ -139,7 +141,7 @@ impl Operations {
             Workload::Get | Workload::YcsbC => Operation::Get(key),
             Workload::GetAt => Operation::GetAt(key),
             Workload::StaleGet => Operation::StaleGet(key),
-            Workload::Scan => Operation::Scan(key, self.rows),
+            Workload::Scan => self.scan(number, self.rows),
             Workload::Txn => self.transaction(random),
             Workload::ReadModifyWrite => Operation::ReadModifyWrite(key, self.value(random)),
             Workload::LockModifyWrite => Operation::LockModifyWrite(key, self.value(random)),
@@ -149,13 +151,17 @@ impl Operations {
             Workload::SerializableCheckedTransfer => self.transfer(Some(key), Isolation::Serializable, random),
             Workload::YcsbA if reads(50, random) => Operation::Get(key),
             Workload::YcsbB | Workload::YcsbD if reads(95, random) => Operation::Get(key),
-            Workload::YcsbE if reads(95, random) => Operation::Scan(key, random.random_range(1..=100)),
+            Workload::YcsbE if reads(95, random) => self.scan(number, random.random_range(1..=100)),
             Workload::YcsbF if reads(50, random) => Operation::Get(key),
             Workload::YcsbF => Operation::ReadModifyWrite(key, self.value(random)),
             Workload::TxnPut | Workload::YcsbA | Workload::YcsbB | Workload::YcsbD | Workload::YcsbE => {
                 Operation::Txn(vec![(key, self.value(random))])
             }
         }
+    }
+
+    fn scan(&self, first: u64, rows: usize) -> Operation {
+        Operation::Scan(self.keys.range(first, rows), rows)
     }
 
     /// As many different keys as drawn; a key drawn twice is written once.

@@ -127,9 +127,9 @@ impl Target for Etcd {
                 Operation::StaleGet(key) => {
                     self.range(RangeRequest { key, serializable: true, ..Default::default() }).await
                 }
-                Operation::Scan(key, rows) => {
+                Operation::Scan(range, rows) => {
                     let limit = i64::try_from(rows).unwrap_or(i64::MAX);
-                    let range_end = Bytes::from_static(&[0]);
+                    let (key, range_end) = (range.start, range.end);
                     self.range(RangeRequest { key, range_end, limit, ..Default::default() }).await
                 }
                 Operation::Txn(mut pairs) if pairs.len() == 1 => match pairs.pop() {

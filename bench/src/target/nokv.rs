@@ -83,7 +83,9 @@ impl Nokv {
             Operation::RawGet(key) => client.raw_get(key).await.map(drop),
             Operation::Get(key) => client.get(key).await.map(drop),
             Operation::GetAt(key) | Operation::StaleGet(key) => client.get_at(key, self.run_ts).await.map(drop),
-            Operation::Scan(key, rows) => client.scan(ScanRange::new(key, ""), *rows).await.map(drop),
+            Operation::Scan(range, rows) => {
+                client.scan(ScanRange::new(&range.start, &range.end), *rows).await.map(drop)
+            }
             Operation::Txn(pairs) => self.write(pairs).await,
             Operation::ReadModifyWrite(key, value) => {
                 let mut transaction = client.begin().await?;

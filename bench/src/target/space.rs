@@ -1,6 +1,8 @@
 //! A space of a NoKV cluster, through the calls that programs use for one: gets, puts and scans.
 //! The space must exist, so that whoever creates it chooses its sharding.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -40,8 +42,8 @@ impl InSpace {
         transaction.commit().await.map(drop)
     }
 
-    async fn scan(&self, space: &Space, start: Bytes, rows: usize) -> nokv_client::Result<()> {
-        self.client.begin().await?.space(space).scan(start.., rows).await.map(drop)
+    async fn scan(&self, space: &Space, range: Range<Bytes>, rows: usize) -> nokv_client::Result<()> {
+        self.client.begin().await?.space(space).scan(range, rows).await.map(drop)
     }
 }
 
@@ -58,7 +60,7 @@ impl Target for InSpace {
             let done = match operation {
                 Operation::Get(key) => space.get(key).await.map(drop),
                 Operation::Txn(pairs) => self.write(space, &pairs).await,
-                Operation::Scan(start, rows) => self.scan(space, start, rows).await,
+                Operation::Scan(range, rows) => self.scan(space, range, rows).await,
                 _ => return Err("not supported in a space".to_owned()),
             };
             done.map(|()| 0).map_err(kind)

@@ -19,7 +19,7 @@ use crate::oracle::TimestampOracle;
 use crate::oracle::confirmations::Confirmations;
 use crate::oracle::network::NetworkOracle;
 use crate::placement::directory::PlacementDirectory;
-use crate::placement::link::{ClusterChoice, PlacementLink};
+use crate::placement::link::{ClusterChoice, Listed, PlacementLink};
 use crate::placement::oracle::PlacementOracle;
 use crate::read::read_limit::ReadLimit;
 use crate::refusal::THIS_CLIENT;
@@ -177,9 +177,10 @@ impl Client {
     pub fn connect(topology: Topology, tso_url: &str, options: Options) -> Result<Self> {
         options.fault().map_or(Ok(()), Err)?;
         let oracle = NetworkOracle::new(tso_url)?.with_tls(options.identity());
-        let rpc = over_network(&options, ClusterChoice::default());
-        let directory = AskingDirectory::new(rpc.clone(), topology);
-        Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
+        let link = PlacementLink::new(topology.stores().map(|(_, at)| at.to_owned())).with_tls(options.identity());
+        let rpc = over_network(&options, link.cluster());
+        let directory = link.guard(Listed::AllStores, AskingDirectory::new(rpc.clone(), topology));
+        Ok(Client::new(rpc, Arc::new(oracle), directory, options))
     }
 
     /// Creates a client from the addresses (host:port) of at least some of the cluster's stores. Regions are discovered
@@ -190,9 +191,11 @@ impl Client {
     pub fn connect_to(addresses: impl IntoIterator<Item = String>, tso_url: &str, options: Options) -> Result<Self> {
         options.fault().map_or(Ok(()), Err)?;
         let oracle = NetworkOracle::new(tso_url)?.with_tls(options.identity());
-        let rpc = over_network(&options, ClusterChoice::default());
-        let directory = DiscoveringDirectory::new(rpc.clone(), addresses);
-        Ok(Client::new(rpc, Arc::new(oracle), Arc::new(directory), options))
+        let addresses = Vec::from_iter(addresses);
+        let link = PlacementLink::new(addresses.clone()).with_tls(options.identity());
+        let rpc = over_network(&options, link.cluster());
+        let directory = link.guard(Listed::Seeds, DiscoveringDirectory::new(rpc.clone(), addresses));
+        Ok(Client::new(rpc, Arc::new(oracle), directory, options))
     }
 
     /// Creates a client of a cluster that hosts its own placement (the source of regions, stores and timestamps) and

@@ -123,7 +123,7 @@ pub use oracle::http::HttpOracle;
 pub use oracle::network::NetworkOracle;
 pub use oracle::{OracleError, TimestampOracle};
 pub use placement::directory::PlacementDirectory;
-pub use placement::link::{ClusterChoice, PlacementLeader, PlacementLink};
+pub use placement::link::{ClusterChoice, Listed, PlacementLeader, PlacementLink, names_a_port};
 pub use placement::oracle::PlacementOracle;
 pub use read::get::Versioned;
 pub use read::named_snapshot::NamedSnapshot;
@@ -137,6 +137,8 @@ pub use routing::asking::AskingDirectory;
 pub use routing::directory::{DirectoryError, Located, RegionDirectory, StaticDirectory};
 pub use routing::discover::DiscoveringDirectory;
 pub use routing::topology::Topology;
+#[doc(hidden)]
+pub use rpc::MEMBER_HEADER;
 pub use rpc::grpc::{GrpcOptions, GrpcRpc};
 pub use rpc::near_store::NearStore;
 pub use rpc::stream_rpc::{StreamOptions, StreamRpc};

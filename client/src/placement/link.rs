@@ -3,9 +3,11 @@
 //! from time to time: all that were known at first may be gone one day.
 //!
 //! `members.rs` asks the nodes, `choice.rs` decides on the cluster, and `failover.rs` leaves a leader that hangs.
-//! `address.rs` parses addresses.
+//! `slow_leader.rs` stays with one that is slow. `census.rs` finds the cluster of a list of stores, and `address.rs`
+//! parses addresses.
 
 mod address;
+mod census;
 mod choice;
 mod failover;
 mod members;
@@ -25,7 +27,9 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
-use self::address::{HTTPS, has_scheme, host_and_port, names_a_port};
+pub use self::address::names_a_port;
+use self::address::{HTTPS, has_scheme, host_and_port};
+pub use self::census::Listed;
 pub use self::choice::ClusterChoice;
 use self::members::ask_all;
 use crate::error::InvalidInput;

@@ -22,7 +22,7 @@ use super::feed_stream::{self, FeedChannels};
 use super::foreign_text::{certificate_alert, is_http2_error};
 use super::tinykv_compat;
 use crate::placement::link::ClusterChoice;
-use crate::rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError, unserved};
+use crate::rpc::{FeedStream, FollowRequests, FollowStream, MEMBER_HEADER, Reply, Rpc, RpcError, unserved};
 
 /// Options of connections.
 #[derive(Clone, Debug)]
@@ -225,7 +225,7 @@ macro_rules! forward {
             ) -> Reply<'a, nokvpb::RegionAtResponse> {
                 Box::pin(async move {
                     let mut request = Request::new(request);
-                    request.metadata_mut().insert(Recipient::CLUSTER_HEADER, cluster_id.into());
+                    request.metadata_mut().insert(MEMBER_HEADER, cluster_id.into());
                     let answer = AdminClient::new(self.channel(address)?).region_at(request).await;
                     answer.map(Response::into_inner).map_err(|status| classify(&status))
                 })

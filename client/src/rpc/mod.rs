@@ -30,6 +30,10 @@ use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 /// The future of a response.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
+/// The metadata key under which a call without a context names its cluster. Unlike with the recipient of a connection,
+/// a store that knows no cluster id refuses too.
+pub const MEMBER_HEADER: &str = "nokv-member-of";
+
 /// The responses of a change feed in one region.
 pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcError>>;
 

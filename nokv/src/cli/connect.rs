@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::BoxFuture;
 use nokv_client::{
-    AskingDirectory, Client, GrpcRpc, Located, NetworkOracle, Options, OracleError, PlacementDirectory, Timestamp,
-    TimestampOracle,
+    AskingDirectory, Client, GrpcRpc, Listed, Located, NetworkOracle, Options, OracleError, PlacementDirectory,
+    Timestamp, TimestampOracle,
 };
 use nokv_topology::{AddressScope, Topology};
 use tokio::runtime::Runtime;
@@ -103,9 +103,11 @@ impl ConnectArgs {
                 return Err(Failure::usage("the topology file has no timestamp server; specify one with --tso URL"));
             }
         };
-        let rpc = Arc::new(GrpcRpc::default().with_tls(tls).with_cluster(self.find.cluster.clone()));
-        let directory = AskingDirectory::new(rpc.clone(), client_topology(&topology, self.stores.scope.into())?);
-        Ok(Client::new(rpc, oracle, Arc::new(directory), options))
+        let rpc = Arc::new(GrpcRpc::default().with_tls(tls.clone()).with_cluster(self.find.cluster.clone()));
+        let scope: AddressScope = self.stores.scope.into();
+        let directory = AskingDirectory::new(rpc.clone(), client_topology(&topology, scope)?);
+        let link = self.find.link_to(topology.stores.iter().map(|it| it.advertised(scope).to_owned()), tls);
+        Ok(Client::new(rpc, oracle, link.guard(Listed::AllStores, directory), options))
     }
 
     /// A client of the cluster's placement, whatever else is said of regions and timestamps.

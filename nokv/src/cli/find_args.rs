@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::exit::Failure;
+use crate::node::DEFAULT_LISTEN;
 use crate::tls_args::{TlsArgs, TlsChoice};
 
 /// Regions asked for at once; fewer where their bounds are so long that an answer cannot hold them.
@@ -26,14 +27,11 @@ const QUESTION_MAX: Duration = Duration::from_secs(2);
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Where a node listens by default.
-pub(super) const LOCAL_NODE: &str = "127.0.0.1:20160";
-
 /// The default of `--addr`. As a default, it gives way to every flag that locates a cluster or does without one.
 /// There is none if `NOKV_ADDR` is empty, which often comes from a variable that a script failed to set.
 pub(super) fn default_addr() -> Option<&'static str> {
     static ADDR: LazyLock<String> = LazyLock::new(|| {
-        std::env::var_os("NOKV_ADDR").map_or_else(|| LOCAL_NODE.to_owned(), |it| it.to_string_lossy().into_owned())
+        std::env::var_os("NOKV_ADDR").map_or_else(|| DEFAULT_LISTEN.to_owned(), |it| it.to_string_lossy().into_owned())
     });
     Some(ADDR.as_str()).filter(|addresses| !addresses.is_empty())
 }
@@ -73,6 +71,7 @@ impl FindArgs {
         };
         let topology = Topology::load(file)?;
         let link = self.link_to(topology.stores.iter().map(|store| store.addr.clone()), tls);
+        link.identify(QUESTION_MAX.min(patience)).await.map_err(|status| Failure::refused(status.message()))?;
         let known = timeout(QUESTION_MAX.min(patience), async {
             // Nodes of a static cluster say at once that there is none.
             link.leader().await?;
@@ -95,7 +94,7 @@ impl FindArgs {
         Ok(self.link_to(addresses, tls))
     }
 
-    fn link_to(&self, addresses: impl Iterator<Item = String>, tls: Option<Tls>) -> PlacementLink {
+    pub(super) fn link_to(&self, addresses: impl Iterator<Item = String>, tls: Option<Tls>) -> PlacementLink {
         PlacementLink::new(addresses).with_tls(tls).with_cluster(self.cluster.clone())
     }
 

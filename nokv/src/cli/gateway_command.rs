@@ -35,7 +35,7 @@ pub(super) struct GatewayArgs {
     tls: Option<TlsChoice>,
     /// Serve only the cluster whose nodes have this --cluster-name, and wait until one of them answers
     #[arg(long, value_name = "NAME", conflicts_with = "config", help_heading = "Identity and addresses",
-          value_parser = clap::builder::NonEmptyStringValueParser::new())]
+          value_parser = crate::node::formation::parse_name)]
     cluster_name: Option<String>,
     /// Number of threads that serve connections [default: NOKV_CORES, else one per core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -62,13 +62,6 @@ pub(super) fn run(args: &GatewayArgs) -> Result<Answer, Failure> {
         (connect.find, tls) = connect.find.for_gateway(args.tls)?;
         connect.find.cluster.wait_until_certain(args.cluster_name.clone());
         let client = connect.client(Timestamps::Needed)?;
-        if connect.find.nodes.config.is_some() {
-            let (link, log) = (connect.find.link(connect.stores.scope.into())?, logger.clone());
-            tokio::spawn(async move {
-                link.clone().choose_by_majority().await;
-                info!(log, "identified the cluster of the topology file"; "cluster" => link.cluster().id());
-            });
-        }
         serve(&args.protocols, client, (tls, logger), stop).await
     });
     drop(runtime);

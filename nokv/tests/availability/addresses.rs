@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use nokv_client::failpoints::KEEP_WRONG_CONNECTION;
-use nokv_client::{Client, ErrorCode, Options, Transport};
+use nokv_client::{Client, ErrorCode, Options, Topology, Transport};
 use nokv_engine::failpoint;
 use nokv_proto::nokvpb::RegionsRequest;
 use nokv_proto::nokvpb::admin_client::AdminClient;
@@ -168,12 +168,45 @@ fn a_gateway_with_a_topology_file_and_a_timestamp_server_stay_with_their_cluster
     until("both serve", serves);
     ours.lose_name_to(&stranger);
     assert!(!has_timestamp());
-    ours.regain_name();
-    gateway.logs("identified the cluster");
-    ours.lose_name_to(&stranger);
     assert_eq!(gateway.ask("GET", "/kv/owner", &[], "").status, 503);
     ours.regain_name();
     until("both serve again", serves);
+}
+
+#[tokio::test]
+async fn clients_of_a_topology_stay_with_the_cluster_of_most_stores() {
+    let (ours, stranger, folder) = (Named::owned_by("ours"), Named::owned_by("theirs"), TempDir::new().unwrap());
+    let (second, third) = (ours.second(), Proxy::new());
+    let stores = [(1_u64, &ours.name), (2, &second.name), (3, &third)].map(|(id, name)| (id, name.address.clone()));
+    let url = format!("http://{}", ours.node.address);
+    let connect = || Client::connect(Topology::new(stores.clone(), []).unwrap(), &url, Options::default()).unwrap();
+    let mut clients =
+        vec![connect(), Client::connect_to([ours.name.address.clone()], &url, Options::default()).unwrap()];
+    for client in &clients {
+        assert_eq!(client.with_deadline(PATIENCE).get("owner").await.unwrap().unwrap(), "ours", "a store is down");
+    }
+    third.forward_to(&second.node.address);
+    ours.lose_name_to(&stranger);
+    clients.push(connect());
+    for client in &clients {
+        client.with_deadline(SHORT).get("owner").await.unwrap_err();
+    }
+    let topology = serde_json::json!({
+        "stores": Vec::from_iter(stores.iter().map(|(id, at)| serde_json::json!({ "store_id": id, "addr": at }))),
+        "regions": [{
+            "id": 1, "start_key": "-", "end_key": "-", "epoch": { "version": 1, "conf_version": 1 },
+            "peers": [{ "store_id": 1, "peer_id": 1 }],
+        }],
+    });
+    let file = folder.path().join("topology.json");
+    std::fs::write(&file, topology.to_string()).unwrap();
+    let get = || run(&["get", "owner", "--config", file.to_str().unwrap(), "--tso", &url, "--timeout", "2"]).1;
+    assert_eq!(get(), "");
+    ours.regain_name();
+    until("the command reads", || get() == "ours\n");
+    for client in &clients {
+        assert_eq!(client.with_deadline(PATIENCE).get("owner").await.unwrap().unwrap(), "ours");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use nokv_client::MEMBER_HEADER;
 use nokv_engine::Engine;
 use nokv_proto::{errorpb, kvrpcpb};
 use nokv_transport::{Doorkeeper, Recipient, StoreId};
@@ -15,8 +16,6 @@ use tonic::metadata::MetadataMap;
 
 use crate::admin::StoreHandshake;
 use crate::response_memory::Connection;
-
-const CLUSTER_ID_HEADER: &str = Recipient::CLUSTER_HEADER;
 
 /// Compares the [`Recipient`] of any call with this node.
 pub(super) struct RecipientCheck<E: Engine> {
@@ -83,9 +82,9 @@ impl ClusterCheck {
     /// # Errors
     /// `FAILED_PRECONDITION`; `INVALID_ARGUMENT` if the id is not a number.
     pub(super) fn check_header(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        let Some(header) = metadata.get(CLUSTER_ID_HEADER) else { return Ok(()) };
+        let Some(header) = metadata.get(MEMBER_HEADER) else { return Ok(()) };
         let asked = header.to_str().ok().and_then(|text| text.parse().ok());
-        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("{CLUSTER_ID_HEADER} must be a number")))?;
+        let asked = asked.ok_or_else(|| Status::invalid_argument(format!("{MEMBER_HEADER} must be a number")))?;
         self.check_id(asked, 0).map_err(|error| Status::failed_precondition(error.message))
     }
 

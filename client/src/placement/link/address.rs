@@ -1,7 +1,9 @@
 //! Addresses as people write them, and as placement lists them.
 //! A link keeps them as HOST:PORT.
 
-pub(super) fn names_a_port(address: &str) -> bool {
+/// True if `address` has the form HOST:PORT.
+#[doc(hidden)]
+pub fn names_a_port(address: &str) -> bool {
     let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'));
     parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
 }

@@ -7,21 +7,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_proto::errors::{self, ErrorCode};
-use nokv_proto::nokvpb::DescribeRequest;
-use nokv_proto::nokvpb::formation_client::FormationClient;
 use nokv_proto::pdpb::GetMembersResponse;
 use nokv_transport::{Dialer, Recipient};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::members::{Answer, ask_one, most_telling, no_address};
-use super::{Expected, PlacementLink, QUESTION_MAX, REFRESH, address_of};
+use super::{Expected, address_of};
 
 /// How long after the first response the others are awaited.
-const GRACE: Duration = Duration::from_millis(500);
+pub(super) const GRACE: Duration = Duration::from_millis(500);
 /// The same if that response lists all of them as members: another cluster there would be the intruder.
 const GRACE_OF_MEMBERS: Duration = Duration::from_millis(200);
 
@@ -63,6 +60,16 @@ impl ClusterChoice {
         self.0.id.compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed).is_ok() || self.id() == id
     }
 
+    /// The error for two addresses, with the ids of their clusters.
+    pub(super) fn mismatch(&self, (one, id): (&str, u64), (other, other_id): (&str, u64)) -> Status {
+        let text =
+            format!("the addresses belong to different clusters: {one} to cluster {id}, {other} to cluster {other_id}");
+        match self.0.server.get() {
+            Some(_) => Status::unavailable(text),
+            None => Status::failed_precondition(errors::tag(ErrorCode::ClusterMismatch, text)),
+        }
+    }
+
     fn name(&self) -> Option<&str> {
         self.0.server.get()?.as_deref()
     }
@@ -99,14 +106,7 @@ impl ClusterChoice {
     fn check(&self, addresses: &BTreeSet<String>, first: &Answer<'_>, others: &[Answer<'_>]) -> Result<(), Status> {
         let is_server = self.0.server.get().is_some();
         if let Some(other) = others.iter().find(|it| it.cluster_id != first.cluster_id) {
-            let text = format!(
-                "the addresses belong to different clusters: {} to cluster {}, {} to cluster {}",
-                first.address, first.cluster_id, other.address, other.cluster_id
-            );
-            return Err(match is_server {
-                true => Status::unavailable(text),
-                false => Status::failed_precondition(errors::tag(ErrorCode::ClusterMismatch, text)),
-            });
+            return Err(self.mismatch((first.address, first.cluster_id), (other.address, other.cluster_id)));
         }
         // A name that its cluster does not know is an alias, or it is stale. Most of a list is not stale at once.
         let is_vouched = |it: &Answer<'_>| !can_be_stale(it.address) || !addresses.is_disjoint(&listed(it));
@@ -123,35 +123,11 @@ impl ClusterChoice {
     }
 }
 
-impl PlacementLink {
-    /// For a client of a topology file, which does not search for placement: waits until most of the addresses report
-    /// one cluster id, and chooses it. Static stores agree on their id some time after they start.
-    #[doc(hidden)]
-    pub async fn choose_by_majority(self) {
-        let (addresses, cluster) = (self.addresses(), self.cluster());
-        loop {
-            let ids = join_all(addresses.iter().map(|address| self.cluster_at(address))).await;
-            let is_common = |id: &u64| 2 * ids.iter().filter(|it| **it == Some(*id)).count() > ids.len();
-            if let Some(id) = ids.iter().flatten().copied().find(is_common) {
-                cluster.settle(id);
-                return;
-            }
-            sleep(REFRESH).await;
-        }
-    }
-
-    async fn cluster_at(&self, address: &str) -> Option<u64> {
-        let mut client = FormationClient::new(self.dial(address).ok()?);
-        let described = timeout(QUESTION_MAX, client.describe(DescribeRequest::default())).await.ok()?.ok()?;
-        Some(described.get_ref().cluster_id).filter(|id| *id != 0)
-    }
-}
-
 fn listed(answer: &Answer<'_>) -> BTreeSet<String> {
     answer.members.members.iter().filter_map(address_of).collect()
 }
 
-fn can_be_stale(address: &str) -> bool {
+pub(super) fn can_be_stale(address: &str) -> bool {
     address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }
 

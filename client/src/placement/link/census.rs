@@ -1,0 +1,247 @@
+//! The cluster of a client that has a list of stores, and does not search for placement: the one that most of them
+//! report. Stores of TinyKV and of release 0.3 report none, and static stores only some time after their first start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use nokv_proto::nokvpb::formation_client::FormationClient;
+use nokv_proto::nokvpb::{DescribeRequest, NodeDescription};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Code, Status};
+
+use super::choice::{GRACE, can_be_stale};
+use super::{PlacementLink, REFRESH};
+use crate::routing::directory::{DirectoryError, Located, RegionDirectory};
+
+/// Timeout for the first answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// The pause before the stores are asked again. It doubles, up to [`REFRESH`].
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+
+/// The nodes that have answered, by address; `None` for one that does not have the call.
+type Answers = BTreeMap<String, Option<NodeDescription>>;
+
+/// What a link's addresses are.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// The stores of a topology.
+    AllStores,
+    /// Addresses of which any may be out of date.
+    Seeds,
+}
+
+/// The outcome of asking the stores, if they raise no doubt.
+#[derive(Debug, PartialEq, Eq)]
+enum Found {
+    /// The cluster is chosen, or no store will ever report one.
+    Final,
+    /// The stores may be used, and may report a cluster later.
+    NoIdYet,
+    /// No store was reached, for this reason. Whoever answers first may be a stranger.
+    Nobody(String),
+}
+
+impl PlacementLink {
+    /// Asks the stores of a topology once, and chooses their cluster if it can.
+    ///
+    /// # Errors
+    /// The stores that answer may belong to another cluster, and must not be used.
+    #[doc(hidden)]
+    pub async fn identify(&self, patience: Duration) -> Result<(), Status> {
+        self.ask_stores(Listed::AllStores, patience).await.map(drop)
+    }
+
+    async fn ask_stores(&self, listed: Listed, patience: Duration) -> Result<Found, Status> {
+        let addresses = self.addresses();
+        if self.cluster_id() != 0 || addresses.is_empty() {
+            return Ok(Found::Final);
+        }
+        let mut asked = FuturesUnordered::new();
+        for address in &addresses {
+            asked.push(describe(self.clone(), address.clone()));
+        }
+        let (mut answers, mut deadline) = (Answers::new(), Instant::now() + patience);
+        let mut unanswered = Found::Nobody("no store responds".to_owned());
+        while let Ok(Some((address, answer))) = timeout_at(deadline, asked.next()).await {
+            match answer {
+                Ok(node) => {
+                    let id = id_of(&node);
+                    answers.insert(address, node);
+                    if id != 0 && 2 * answers.values().filter(|it| id_of(it) == id).count() > addresses.len() {
+                        self.cluster().settle(id);
+                        return Ok(Found::Final);
+                    }
+                }
+                // The request itself will report the rejection.
+                Err(status) if Self::is_refused(&status) => unanswered = Found::NoIdYet,
+                Err(status) => {
+                    if let Found::Nobody(why) = &mut unanswered {
+                        *why = format!("{address}: cannot connect: {}", Self::reason(&status));
+                    }
+                    continue;
+                }
+            }
+            deadline = deadline.min(Instant::now() + GRACE);
+        }
+        if answers.is_empty() { Ok(unanswered) } else { self.without_majority(listed, &addresses, &answers) }
+    }
+
+    fn without_majority(
+        &self,
+        listed: Listed,
+        addresses: &BTreeSet<String>,
+        answers: &Answers,
+    ) -> Result<Found, Status> {
+        let described = answers.iter().filter_map(|(address, node)| Some((address.as_str(), node.as_ref()?)));
+        let members = Vec::from_iter(described.filter(|(_, node)| node.cluster_id != 0));
+        let Some(&(address, node)) = members.first() else {
+            let none_will = answers.len() == addresses.len() && answers.values().all(Option::is_none);
+            return Ok(if none_will { Found::Final } else { Found::NoIdYet });
+        };
+        if let Some(&(at, other)) = members.iter().find(|(_, other)| other.cluster_id != node.cluster_id) {
+            return Err(self.cluster().mismatch((address, node.cluster_id), (at, other.cluster_id)));
+        }
+        // A node that has taken over one address does not know the others. Nor does one behind a forwarded port.
+        let knows_others = node.stores.iter().any(|it| it.as_str() != address && addresses.contains(it));
+        let is_vouched = knows_others || members.len() > 1 || !can_be_stale(address);
+        if is_vouched || listed == Listed::Seeds || addresses.len() <= 2 {
+            self.cluster().settle(node.cluster_id);
+            return Ok(Found::Final);
+        }
+        if answers.len() > members.len() {
+            return Ok(Found::NoIdYet);
+        }
+        Err(Status::unavailable(format!(
+            "most stores do not answer, and the node at {address} knows none of their addresses, so it may belong to \
+             another cluster; start the other stores, or correct the topology"
+        )))
+    }
+
+    /// `directory`, whose lookups wait for the stores to answer. The client must share this link's cluster.
+    #[doc(hidden)]
+    pub fn guard(self, listed: Listed, directory: impl RegionDirectory) -> Arc<dyn RegionDirectory> {
+        Arc::new(Guarded { directory, link: self, listed, verdict: OnceLock::new() })
+    }
+}
+
+fn id_of(node: &Option<NodeDescription>) -> u64 {
+    node.as_ref().map_or(0, |node| node.cluster_id)
+}
+
+async fn describe(link: PlacementLink, address: String) -> (String, Result<Option<NodeDescription>, Status>) {
+    let described = async { FormationClient::new(link.dial(&address)?).describe(DescribeRequest::default()).await };
+    let answer = match described.await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        described => described.map(|node| Some(node.into_inner())),
+    };
+    (address, answer)
+}
+
+/// Whether the stores may be used; `None` until they have been asked.
+type Verdict = Option<Result<(), DirectoryError>>;
+
+struct Guarded<D> {
+    directory: D,
+    link: PlacementLink,
+    listed: Listed,
+    verdict: OnceLock<watch::Receiver<Verdict>>,
+}
+
+impl<D> Guarded<D> {
+    /// The first call starts the task: a client may be created outside of a runtime.
+    fn verdict(&self) -> watch::Receiver<Verdict> {
+        let start = || {
+            let (sender, receiver) = watch::channel(None);
+            tokio::spawn(keep_asking(self.link.clone(), self.listed, sender));
+            receiver
+        };
+        self.verdict.get_or_init(start).clone()
+    }
+}
+
+async fn passed(mut verdict: watch::Receiver<Verdict>) -> Result<(), DirectoryError> {
+    let known: Verdict = verdict.wait_for(Option::is_some).await.ok().and_then(|known| (*known).clone());
+    known.unwrap_or_else(|| Err(DirectoryError("the runtime of this client has ended".to_owned())))
+}
+
+/// Ends when there is nothing more to learn, or with the client.
+async fn keep_asking(link: PlacementLink, listed: Listed, verdict: watch::Sender<Verdict>) {
+    let mut pause = PAUSE_MIN;
+    while !verdict.is_closed() {
+        let found = link.ask_stores(listed, ANSWER_MAX).await;
+        let doubt = match &found {
+            Ok(Found::Final | Found::NoIdYet) => None,
+            Ok(Found::Nobody(why)) => Some(why.clone()),
+            Err(status) => Some(status.message().to_owned()),
+        };
+        // In doubt, requests are waiting.
+        let pause_max = if doubt.is_some() { GRACE } else { REFRESH };
+        verdict.send_replace(Some(doubt.map(DirectoryError).map_or(Ok(()), Err)));
+        if matches!(found, Ok(Found::Final)) {
+            return;
+        }
+        sleep(pause).await;
+        pause = pause_max.min(2 * pause);
+    }
+}
+
+impl<D: RegionDirectory> RegionDirectory for Guarded<D> {
+    fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
+        Box::pin(async move {
+            passed(self.verdict()).await?;
+            self.directory.region(key).await
+        })
+    }
+
+    fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
+        Box::pin(async move {
+            passed(self.verdict()).await?;
+            self.directory.address(store_id).await
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The outcome and the chosen id. Only cluster 7 knows the listed stores; `None` is a store of TinyKV.
+    fn judge(listed: Listed, ids: &[Option<u64>]) -> (Result<Found, Code>, u64) {
+        let link = PlacementLink::new(["a:1", "b:1", "c:1"].map(str::to_owned));
+        let node = |cluster_id: u64| {
+            let stores = if cluster_id == 7 { Vec::from_iter(link.addresses()) } else { Vec::new() };
+            NodeDescription { cluster_id, stores, ..NodeDescription::default() }
+        };
+        let answers: Answers = link.addresses().into_iter().zip(ids.iter().map(|id| id.map(node))).collect();
+        (link.without_majority(listed, &link.addresses(), &answers).map_err(|it| it.code()), link.cluster_id())
+    }
+
+    #[test]
+    fn a_minority_counts_only_if_it_knows_the_other_stores() {
+        let all = Listed::AllStores;
+        assert_eq!(judge(all, &[Some(7)]), (Ok(Found::Final), 7));
+        assert_eq!(judge(all, &[Some(8)]), (Err(Code::Unavailable), 0));
+        assert_eq!(judge(all, &[Some(7), Some(8)]), (Err(Code::FailedPrecondition), 0));
+        assert_eq!(judge(Listed::Seeds, &[Some(8)]), (Ok(Found::Final), 8));
+        assert_eq!(judge(all, &[None, None, None]), (Ok(Found::Final), 0));
+        for undecided in [&[Some(0), Some(0), Some(0)][..], &[None, None, Some(8)], &[None]] {
+            assert_eq!(judge(all, undecided), (Ok(Found::NoIdYet), 0), "{undecided:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn no_address_is_given_out_before_a_store_has_answered() {
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = closed.local_addr().unwrap().to_string();
+        let topology = crate::Topology::new([(1, address.clone())], []).unwrap();
+        let directory = PlacementLink::new([address]).guard(Listed::AllStores, crate::StaticDirectory::new(topology));
+        let error = directory.address(1).await.unwrap_err().to_string();
+        assert!(error.contains("cannot connect"), "{error}");
+    }
+}

@@ -11,6 +11,7 @@ mod census;
 mod choice;
 mod failover;
 mod members;
+mod slow_leader;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -140,7 +141,10 @@ pub struct PlacementLeader {
     pub address: Arc<str>,
     /// The cluster id.
     pub cluster_id: u64,
-    channel: Channel,
+    store_id: u64,
+    connection: Arc<Channel>,
+    /// True if a request has timed out on the connection before this one.
+    is_slow: bool,
 }
 
 impl PlacementLeader {
@@ -150,17 +154,17 @@ impl PlacementLeader {
             leader_url(members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
         let store_id = members.leader.as_ref().map_or(0, |leader| leader.member_id);
         let channel = dialer.dial(&address, PATIENCE)?.to(Recipient { cluster_id, store_id });
-        Ok(Self { address: address.into(), cluster_id, channel })
+        Ok(Self { address: address.into(), cluster_id, store_id, connection: Arc::new(channel), is_slow: false })
     }
 
     /// A gRPC client of the leader.
     pub fn client(&self) -> PdClient<Channel> {
-        PdClient::new(self.channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        PdClient::new(self.channel()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// The connection.
     pub fn channel(&self) -> Channel {
-        self.channel.clone()
+        Channel::clone(&self.connection)
     }
 
     /// Header of requests.
@@ -336,14 +340,6 @@ impl PlacementLink {
         self.known.lock().addresses()
     }
 
-    /// Forgets a failed leader, so that the next request searches for the current one.
-    pub fn lost(&self, leader: &PlacementLeader) {
-        let mut known = self.known.lock();
-        if known.leader.as_ref().is_some_and(|kept| kept.address == leader.address) {
-            known.leader = None;
-        }
-    }
-
     /// Raises the cluster's safe point to `target`, as far as snapshots and services allow. Returns the safe point,
     /// which may be above `target`: it never goes back.
     ///
@@ -404,13 +400,11 @@ impl PlacementLink {
                 Ok(leader) => match timeout(REQUEST_MAX, self.unless_replaced(&leader, call(leader.clone()))).await {
                     Ok(Ok(answer)) => return Ok(answer.into_inner()),
                     Ok(Err(status)) if !may_have_moved(&status) => return Err(status),
-                    Ok(Err(status)) => {
-                        self.lost(&leader);
+                    failed => {
+                        let late = || Status::deadline_exceeded("request timed out");
+                        let status = failed.ok().and_then(Result::err).unwrap_or_else(late);
+                        self.failed(&leader, &status);
                         self.explain(&leader, status)
-                    }
-                    Err(_) => {
-                        self.lost(&leader);
-                        self.explain(&leader, Status::deadline_exceeded("request timed out"))
                     }
                 },
                 // Somebody else has an address for now, and the own cluster has no leader.
@@ -489,7 +483,7 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
 /// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
 /// to follow them, too.
 async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
-    let (leader, addresses, expected, dialer) = {
+    let (leader, mut addresses, expected, dialer) = {
         let link = link.upgrade()?;
         let known = link.lock();
         (known.leader.clone(), known.addresses(), known.expected(), known.dialer.clone())
@@ -506,7 +500,7 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
             Ok(Err(status)) if PlacementLink::is_refused(&status) => return None,
             // Its name may stay the leader's, but this connection leads to somebody else.
             Ok(_) => PlacementLink { known: link.upgrade()? }.lost(&leader),
-            Err(_) => {}
+            Err(_) => addresses.retain(|address| **address != *leader.address),
         }
     }
     ask_all(&addresses, expected, &dialer).await.ok()

@@ -1,5 +1,5 @@
 //! Timestamps from a cluster's placement: a stream to its leader, and to the next one when that changes. A leader that
-//! fails is given up at once; the others know the new one.
+//! fails is given up at once, and a slow one when the others know a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -182,7 +182,7 @@ impl LeaderWay {
                 match opened.map_err(late).and_then(|opened| opened) {
                     Ok(stream) => (leader, stream),
                     Err(status) => {
-                        self.link.lost(&leader);
+                        self.link.failed(&leader, &status);
                         return Err(self.link.explain(&leader, status));
                     }
                 }
@@ -199,7 +199,7 @@ impl LeaderWay {
                 Ok(first_of(&answer, count).inspect(|_| self.history.store(answer.nokv_history, Ordering::Relaxed)))
             }
             Err(status) => {
-                self.link.lost(&leader);
+                self.link.failed(&leader, &status);
                 Err(self.link.explain(&leader, status))
             }
         }

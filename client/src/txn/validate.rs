@@ -38,6 +38,8 @@ pub mod failpoints {
     pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
     /// A connection is kept after another store has answered on it.
     pub const KEEP_WRONG_CONNECTION: &str = "client: keep a connection to the wrong store";
+    /// Each timeout begins a search for placement's leader, and a new connection.
+    pub const FORGET_SLOW_LEADER: &str = "client: forget a slow leader of placement";
     /// Only single keys are validated.
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
     /// Validation reads the newest versions, which does not raise `max_ts`.

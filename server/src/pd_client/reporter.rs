@@ -230,7 +230,10 @@ impl<E: Engine> Reporter<E> {
                         never = self.receipt.keep_renewing(&leader) => match never {},
                         ended = self.report(&mut session, steps) => ended,
                     };
-                    self.link.lost(&session.leader);
+                    match &ended {
+                        Ok(()) => self.link.lost(&leader),
+                        Err(status) => self.link.failed(&leader, status),
+                    }
                     ended
                 }
                 Err(status) => Err(status),
@@ -249,11 +252,8 @@ impl<E: Engine> Reporter<E> {
     /// Finds the leader, registers this store, and opens the stream for regions.
     async fn connect(&self) -> Result<(Session, Steps), Status> {
         let leader = self.link.leader().await?;
-        let registered = self.register(leader.clone()).await;
-        if registered.is_err() {
-            self.link.lost(&leader);
-        }
-        registered
+        let registered = self.link.unless_replaced(&leader, self.register(leader.clone())).await;
+        registered.inspect_err(|status| self.link.failed(&leader, status))
     }
 
     async fn register(&self, leader: PlacementLeader) -> Result<(Session, Steps), Status> {

@@ -18,7 +18,8 @@ use crate::routing::leader_watch::{ASK_EVERY, LATE};
 
 impl PlacementLink {
     /// The result of a `request` to `leader`, or `UNAVAILABLE` as soon as another node has taken its place.
-    pub(crate) async fn unless_replaced<T>(
+    #[doc(hidden)]
+    pub async fn unless_replaced<T>(
         &self,
         leader: &PlacementLeader,
         request: impl Future<Output = Result<T, Status>>,

@@ -30,6 +30,8 @@ struct State {
     frozen: Option<usize>,
     /// Questions so far, by node.
     asked: [usize; 3],
+    /// Connections so far, by node.
+    connected: [usize; 3],
     /// After a recovery this node leads with number 1, and the others report the old leader.
     survivor: Option<usize>,
 }
@@ -86,7 +88,9 @@ async fn cluster() -> (Arc<watch::Sender<State>>, PlacementLink, PlacementLeader
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         state.send_modify(|state| state.addresses.push(listener.local_addr().unwrap().to_string()));
         let server = Server::builder().add_service(Node(node, state.clone()));
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let counts = state.clone();
+        let count = move |_: &_| counts.send_modify(|state| state.connected[node] += 1);
+        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener).inspect(count)));
     }
     let link = PlacementLink::new([state.borrow().addresses[0].clone()]);
     for _ in 0..60 {
@@ -135,6 +139,38 @@ async fn a_leader_that_is_elected_later_is_found_while_a_node_hangs() {
         timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), &dialer)).await.is_err(),
         "it leads another cluster"
     );
+}
+
+/// The connections that the leader gets during three requests that time out. The link still follows an election.
+async fn connections_to_a_slow_leader() -> usize {
+    let (state, link, first) = cluster().await;
+    let members =
+        |leader: PlacementLeader| async move { leader.client().get_members(GetMembersRequest::default()).await };
+    members(first).await.unwrap();
+    let before = state.borrow().connected[0];
+    state.send_modify(|state| state.frozen = Some(0));
+    link.ask(members).await.unwrap_err();
+    let made = state.borrow().connected[0] - before;
+    state.send_modify(|state| state.leader = 1);
+    timeout(TIMEOUT, async { while link.ask(members).await.is_err() {} }).await.unwrap();
+    made
+}
+
+#[tokio::test]
+async fn timeouts_do_not_add_handshakes_to_the_load_of_a_slow_leader() {
+    assert_eq!(connections_to_a_slow_leader().await, 1);
+    nokv_engine::failpoint::set(Some(crate::failpoints::FORGET_SLOW_LEADER));
+    assert!(connections_to_a_slow_leader().await > 3);
+}
+
+#[tokio::test]
+async fn a_failure_of_an_earlier_connection_leaves_the_current_one() {
+    let (_state, link, earlier) = cluster().await;
+    link.failed(&earlier, &Status::deadline_exceeded("late"));
+    link.lost(&earlier);
+    let current = link.known.lock().leader.clone().unwrap();
+    link.failed(&current, &Status::unavailable("not the leader"));
+    assert!(link.known.lock().leader.is_none());
 }
 
 fn of_cluster(cluster_id: u64) -> Expected {

@@ -19,6 +19,8 @@ const SPARE_FILES: usize = 2;
 const FILES_MIN: u64 = 4;
 /// Maximum size of the log beyond that, as a multiple of its live bytes.
 const SURPLUS: u64 = 3;
+/// Number of files beyond that size from which writers recycle files themselves.
+const LAG_FILES: u64 = 3;
 /// Approximate size of the records that are moved at once, so that nobody waits long.
 const MOVE_BYTES: u64 = 256 << 10;
 
@@ -37,7 +39,7 @@ impl Log {
     fn keep(&self) -> Result<()> {
         let mut state = self.state.lock();
         while !state.is_closing {
-            if state.spare.is_empty() {
+            if state.spare.is_empty() && !self.is_keeper_behind(&state) {
                 let name = state.new_name();
                 drop(state);
                 let file = self.create(name, |file| self.sync_and_rest(file))?;
@@ -67,14 +69,26 @@ impl Log {
 
     /// True if the oldest file should be dropped.
     pub(super) fn has_surplus(&self, state: &State) -> bool {
-        let (oldest, all) = state.index.live_bytes();
         let files = state.files.len() as u64;
-        let bound = (FILES_MIN * self.options.file_bytes).max(SURPLUS * all);
-        files > 1 && (oldest == 0 || files * self.options.file_bytes > bound)
+        files > 1 && (state.index.live_bytes().0 == 0 || files > self.files_max(state))
     }
 
-    fn free_oldest(&self) -> Result<()> {
+    /// True if the log is too large, and about to grow: writers use files up faster than the keeper recycles them.
+    pub(super) fn is_keeper_behind(&self, state: &State) -> bool {
+        state.spare.is_empty() && state.files.len() as u64 > self.files_max(state) + LAG_FILES
+    }
+
+    fn files_max(&self, state: &State) -> u64 {
+        FILES_MIN.max(SURPLUS * state.index.live_bytes().1 / self.options.file_bytes)
+    }
+
+    /// Recycles the oldest file, if it is still surplus.
+    pub(super) fn free_oldest(&self) -> Result<()> {
+        let _freeing = self.freeing.lock();
         let state = self.state.lock();
+        if !self.has_surplus(&state) {
+            return Ok(());
+        }
         let groups = if state.index.live_bytes().0 == 0 { Vec::new() } else { state.index.groups() };
         drop(state);
         for group in groups {
@@ -134,5 +148,32 @@ impl Log {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::watermark::Location;
+    use crate::{FileLogOptions, LogEntry, LogOp, RecoveredLog};
+
+    #[test]
+    fn the_log_is_bounded_while_its_keeper_stands_still() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || {
+            let recovered = RecoveredLog::at(Location::of(&directory.path().join("log")).unwrap()).unwrap();
+            recovered.open(FileLogOptions { file_bytes: 64 << 10 }).unwrap()
+        };
+        let entries = |index| vec![LogEntry { index, encoded: Bytes::from(vec![7; 12_000]) }];
+        let append = |group, index| LogOp::Append { group, entries: entries(index), stale_last: 0 };
+        let log = open();
+        log.write(&[append(1, 1)], true).unwrap();
+        for index in 1..200 {
+            log.write(&[append(2, index), LogOp::Compact { group: 2, from: 1, to: index }], true).unwrap();
+            let files = log.state.lock().files.len() as u64;
+            assert!(files <= FILES_MIN + LAG_FILES, "{files} files at entry {index}");
+        }
+        drop(log);
+        assert_eq!(open().entries(1, 1, 2, u64::MAX).unwrap(), entries(1));
     }
 }

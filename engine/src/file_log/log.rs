@@ -31,6 +31,8 @@ pub struct Log {
     pub(super) state: Mutex<State>,
     /// Wakes the keeper: there may be something to do.
     pub(super) work: Condvar,
+    /// Held while a file is recycled. Taken before `writing`.
+    pub(super) freeing: Mutex<()>,
     /// Held while anything is written. Taken before `state`.
     writing: Mutex<()>,
     failure: Failure,
@@ -97,7 +99,7 @@ impl Log {
         };
         let failure = Failure::default();
         let (state, work, writing) = (Mutex::new(state), Condvar::new(), Mutex::new(()));
-        let log = Log { directory, options, state, work, writing, failure, watermark };
+        let log = Log { directory, options, state, work, freeing: Mutex::new(()), writing, failure, watermark };
         log.begin_file(&mut log.state.lock())?;
         Ok(log)
     }
@@ -129,7 +131,11 @@ impl Log {
             self.work.notify_one();
         }
         let (end, waits) = (state.end(), state.tail.waiting() > WAITING_BYTES_MAX);
+        let is_keeper_behind = self.is_keeper_behind(&state);
         drop(state);
+        if is_keeper_behind {
+            self.free_oldest().map_err(|error| self.fail(error))?;
+        }
         if sync || waits { self.sync(end) } else { Ok(()) }
     }
 

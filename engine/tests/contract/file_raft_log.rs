@@ -118,12 +118,7 @@ fn what_counts_is_moved_and_files_are_used_again() {
         let compact = LogOp::Compact { group: 2, from: 1, to: next };
         log.write(&ops(vec![append(2, next..next + 10, 500), compact]), true).unwrap();
     }
-    // The keeper frees files in the background, and the writer does not wait for it.
-    let began = std::time::Instant::now();
-    while files(&directory).len() > 12 {
-        assert!(began.elapsed().as_secs() < 120, "{} files", files(&directory).len());
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    assert!(files(&directory).len() <= 12, "{} files", files(&directory).len());
     drop(log);
     let log = open(&directory);
     assert_eq!(log.bounds(1).unwrap(), Some((1, 39)));

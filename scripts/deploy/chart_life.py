@@ -109,6 +109,8 @@ class ChartLife:
             self.install("db", no_merges, "--set=gateway.replicas=1")
         print(self.nokv("cluster", "status"))
         self.nokv("region", "split", "1", *PREFIXES, "--timeout=1m")
+        # Helm waits for the gateway's pod. Another controller then makes it an endpoint of the service.
+        eventually("the gateway's endpoint", lambda: "db-gateway" in self.kubelet.services)
         self.writer = Writer(lambda: self.kubelet.services["db-gateway"], tls)
 
     def second_cluster(self) -> None:

@@ -50,8 +50,8 @@ pub(crate) async fn find(
     let client = &client.pinned(&bucket.pin);
     let index = usable(bucket, &search.index, at)?;
     let area = Area::Bucket(bucket.clone());
-    let ranges = unread(client, bucket, index, &search.wanted, listing, at).await?;
     let mut candidates = Candidates { index, wanted: &search.wanted, is_reverse: listing.reverse, previous: None };
+    let ranges = unread(client, bucket, &mut candidates, listing, at).await?;
     let (mut page, mut bytes, mut at_once) = (Page::default(), 0, ENTRIES_AT_FIRST);
     for mut range in ranges {
         loop {
@@ -107,17 +107,16 @@ pub(crate) async fn find(
 async fn unread(
     client: &Client,
     bucket: &Arc<Bucket>,
-    index: &Index,
-    wanted: &Wanted,
+    candidates: &mut Candidates<'_>,
     listing: &Listing,
     at: Timestamp,
 ) -> Result<Vec<ScanRange>> {
-    let mut ranges = wanted.ranges(bucket, index);
+    let mut ranges = candidates.wanted.ranges(bucket, candidates.index);
     if listing.reverse {
         ranges.reverse();
     }
     let Some(after) = &listing.after else { return Ok(ranges) };
-    let rest = rest(client, bucket, index, after, listing.reverse, at).await?;
+    let rest = rest(client, bucket, candidates, after, at).await?;
     Ok(ranges.iter().map(|range| common(range, &rest)).filter(|range| range.start < range.end).collect())
 }
 
@@ -177,25 +176,26 @@ fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index
     }
 }
 
-/// What lies behind the entry of `after`, the last key of the page before.
+/// What lies behind the entry of `after`, the last key of the page before. `candidates` go on from that key.
 async fn rest(
     client: &Client,
     bucket: &Arc<Bucket>,
-    index: &Index,
+    candidates: &mut Candidates<'_>,
     after: &Bytes,
-    is_reverse: bool,
     at: Timestamp,
 ) -> Result<ScanRange> {
+    let (index, is_reverse) = (candidates.index, candidates.is_reverse);
     let area = Area::Bucket(bucket.clone());
     let found = get_many(client, &area, std::slice::from_ref(after), at).await?;
     let value = found.get(after).map(|entry| places(&entry.value, std::iter::once(index)));
-    let Some([Place::At(value)]) = value.as_deref() else {
+    let (Some(last), Some([Place::At(value)])) = (found.get(after), value.as_deref()) else {
         let text = format!(
             "after=\"{}\" is not a key of this index as of `at`: use `next` and `at` from the previous page",
             after.escape_ascii()
         );
         return Err(KvError::Invalid(text));
     };
+    candidates.accept(after, &last.value, value.clone())?;
     let (entry, _) = index.entry(bucket.layout.space, value, after);
     let (start, end) = index.entries(bucket.layout.space);
     Ok(if is_reverse { ScanRange { start, end: entry } } else { ScanRange { start: behind(&entry), end } })

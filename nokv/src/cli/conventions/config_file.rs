@@ -97,3 +97,42 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
         DeValue::Array(_) | DeValue::Table(_) => return None,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    const VALID: &str = "# größe\nworkdir = 'data'\njoin = [\"a:1\", \"b:2\"]\r\ngc_life = \"1h30m\"\n\
+        memory-limit = '1.5GiB'\nreplicas = 0x3\nno-placement = false\n";
+    const PIECES: &str = "\n|\r|\0|\"|'''|[|]|{|}|=|.|,|#|-|\\u|“|\u{feff}|99999999999999999999|\n[a]\n|\n[[join]]\n|\
+        \naddr = 2026-01-31\n|\nstore-id = -inf\n|\ngc-life = 1\n|\nconfig-file = 'a'\n";
+
+    #[test]
+    fn a_mutated_file_is_read_or_refused_by_name() {
+        let (root, folder) = (super::super::command(), tempfile::tempdir().unwrap());
+        let (server, pieces) = (root.find_subcommand("serve").unwrap(), Vec::from_iter(PIECES.split('|')));
+        let mut accepted = 0;
+        for seed in 0..1_000 {
+            let (mut random, mut bytes) = (StdRng::seed_from_u64(seed), VALID.as_bytes().to_vec());
+            for _ in 0..random.random_range(1..4) {
+                let at = random.random_range(0..=bytes.len());
+                let (length, new): (usize, Vec<u8>) = match random.random_range(0..4) {
+                    0 => (1, vec![random.random()]),
+                    1 => (random.random_range(1..40), Vec::new()),
+                    _ => (0, pieces[random.random_range(0..pieces.len())].into()),
+                };
+                bytes.splice(at..bytes.len().min(at + length), new);
+            }
+            let path = folder.path().join(format!("{seed}.toml"));
+            std::fs::write(&path, &bytes).unwrap();
+            match read(server, &path).and_then(|settings| settings.values().try_for_each(|it| it.words().map(drop))) {
+                Ok(()) => accepted += 1,
+                Err(error) => assert!(error.contains(path.to_str().unwrap()), "seed {seed}: {error}"),
+            }
+        }
+        assert!((20..900).contains(&accepted), "{accepted} files were accepted");
+    }
+}

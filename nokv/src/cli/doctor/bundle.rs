@@ -27,7 +27,7 @@ use crate::cli::cluster::placement_calls::said;
 use crate::cli::cluster::{events_command, slow_command};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
-use crate::cli::json::exact;
+use crate::cli::json::Exact;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::stats::command::write_lines;
 use crate::key_view::Names;
@@ -99,7 +99,7 @@ async fn collect(args: &BundleArgs) -> Result<(Facts, Vec<Part>), Failure> {
     let mut parts = vec![("doctor.txt".to_owned(), Ok(report::text(&judge(&facts, args.limits.into()), true)))];
     match &facts.placement {
         Placement::Answered(placement) => {
-            parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", exact(status_json(&placement.view))))));
+            parts.push(("status.json".to_owned(), Ok(format!("{:#}\n", json!(Exact(&status_json(&placement.view)))))));
             parts.push(("settings.json".to_owned(), Ok(format!("{:#}\n", json!(placement.settings)))));
             parts.push((
                 "events.txt".to_owned(),
@@ -203,9 +203,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_of_a_failed_backup_ends_before_its_key() {
+    fn the_cause_of_a_failed_backup_has_no_key() {
         let message = r#"backup to s3://a/b failed: key "secret" is locked: retry"#.to_owned();
         let failed = Event { kind: "backup".to_owned(), message, is_warning: true, ..Event::default() };
-        assert_eq!(redacted(failed).message, "backup to s3://a/b failed: key ?");
+        assert_eq!(redacted(failed).message, "backup to s3://a/b failed: ? is locked ?");
     }
 }

@@ -1,7 +1,7 @@
 //! The latest records of a node's log, kept in memory for `nokv support-bundle`.
 //!
 //! Unless the node runs with `--redact-keys`, keys are not marked, and any text may contain one. So each record is also
-//! kept in a form that has only constant texts, numbers, known fields, and errors up to their first key.
+//! kept in a form that has only constant texts, numbers, known fields, and the known phrases of errors.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -117,7 +117,8 @@ impl Serializer for Line {
             _ if is_id && (text.parse::<u64>().is_ok() || text == "placement") => &text,
             "address" | "version" | "location" | "workdir" | "call" | "user" => &text,
             "why" | "error" | "err" | "reason" | "cause" | "waits_for" => &redacted_cause(&text),
-            "outcome" | "state" | "kind" | "step" | "change" => &redacted_cause(&text),
+            // Names of variants, and ids.
+            "outcome" | "state" | "kind" | "step" | "change" => &text,
             _ => "?",
         };
         self.add(name, &text, shown)

@@ -11,7 +11,7 @@ use clap::{ArgMatches, Args};
 use serde_json::{Map, Value, json};
 
 use super::exit::{Answer, Exit, Failure};
-use super::find_args::LOCAL_NODE;
+use crate::node::DEFAULT_LISTEN;
 
 /// Commands that remove something for good, or open a cluster to everybody, and do not ask.
 const UNASKED: [&str; 7] = [
@@ -135,7 +135,7 @@ pub(super) fn check_address(mut matches: &ArgMatches) -> Result<(), Failure> {
     if (asks && !is_harmless && !is_confirmed) || (!asks && UNASKED.contains(&name.as_str())) {
         let or_yes = if asks { ", or confirm with --yes" } else { "" };
         let failure = Failure::usage(format!("`nokv {name}` is destructive, and no cluster was specified"));
-        return Err(failure.with_advice(format!("add --addr {LOCAL_NODE} or set NOKV_ADDR{or_yes}")));
+        return Err(failure.with_advice(format!("add --addr {DEFAULT_LISTEN} or set NOKV_ADDR{or_yes}")));
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! them.
 
 use std::fmt::Display;
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use nokv_proto::errors::{self, ErrorCode, Tagged};
@@ -60,6 +61,11 @@ pub struct Failure {
     pub reason: Option<&'static str>,
 }
 
+/// Prints a note on standard error at once.
+pub(super) fn note(text: &str) {
+    let _ = writeln!(std::io::stderr(), "note: {text}");
+}
+
 impl Answer {
     /// An answer after success.
     pub fn ok(text: impl Into<Vec<u8>>) -> Self {
@@ -71,9 +77,15 @@ impl Answer {
         Answer { exit, ..self }
     }
 
-    /// The same answer with a note on standard error.
+    /// The same answer with one more note on standard error.
     pub fn with_note(self, note: String) -> Self {
-        Answer { note: Some(note), ..self }
+        let earlier = self.note.map(|earlier| earlier + "\nnote: ").unwrap_or_default();
+        Answer { note: Some(earlier + &note), ..self }
+    }
+
+    /// The same answer with these notes too, each on a line.
+    pub(crate) fn with_notes(self, notes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        notes.into_iter().map(Into::into).fold(self, Self::with_note)
     }
 
     /// A success that prints one JSON value on one line, with its ids and timestamps also as strings.
@@ -178,6 +190,12 @@ mod tests {
     use nokv_placement::state::{KeyspaceRef, Refusal};
 
     use super::*;
+
+    #[test]
+    fn no_note_replaces_another() {
+        let answer = Answer::ok("").with_note("a".to_owned()).with_notes(["b", "c"]);
+        assert_eq!(answer.note.as_deref(), Some("a\nnote: b\nnote: c"));
+    }
 
     #[test]
     fn programs_learn_why_placement_refuses() {

@@ -158,7 +158,7 @@ fn print(outcome: Result<Answer, Failure>, json: bool) -> ExitCode {
                 return print(Err(failure.after_change("the command has run, but its output is incomplete")), json);
             }
             if let Some(note) = answer.note {
-                let _ = writeln!(std::io::stderr(), "note: {note}");
+                exit::note(&note);
             }
             answer.exit.into()
         }

@@ -12,7 +12,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::connect::{ConnectArgs, Timestamps};
 use super::conventions::parse_duration;
-use super::exit::Failure;
+use super::exit::{Failure, note};
 
 /// What `--at` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Moment {
     Ago(Duration),
     /// Milliseconds since 1970.
     Date(u64),
-    /// When the snapshot of that name was taken.
+    /// When the snapshot of that name was taken. For a name such as `1h30m`, see [`Moment::resolve`].
     Snapshot(String),
 }
 
@@ -42,12 +42,32 @@ impl FromStr for Moment {
             return Err("expected a point in time, such as 10m or 2026-01-31T12:00Z".to_owned());
         }
         let dated = || parse_date(text).map(Self::Date);
-        let moment = parse_duration(text).ok().map(Self::Ago).or_else(dated);
+        let moment = simple_age(text).map(Self::Ago).or_else(dated);
         Ok(moment.unwrap_or_else(|| Self::Snapshot(text.to_owned())))
     }
 }
 
 impl Moment {
+    /// Parses the value of a flag that takes no snapshot, so that every duration is an age.
+    pub(super) fn parse_time(text: &str) -> Result<Self, String> {
+        parse_duration(text).map(Self::Ago).or_else(|_| text.parse())
+    }
+
+    /// Turns a name that is also a duration into an age, if the cluster says that it has no such snapshot.
+    pub(super) async fn resolve(&self, connect: &ConnectArgs) -> Result<Self, Failure> {
+        let Self::Snapshot(name) = self else { return Ok(self.clone()) };
+        let Ok(age) = parse_duration(name) else { return Ok(self.clone()) };
+        let snapshots = connect.client_of_cluster()?.list_snapshots().await.map_err(|error| {
+            let advice = format!("{name:?} may name a snapshot; for an age, write {}s", age.as_secs().max(1));
+            Failure::from(error).with_advice(advice)
+        })?;
+        if snapshots.iter().any(|it| it.name == *name) {
+            return Ok(self.clone());
+        }
+        note(&format!("there is no snapshot {name:?}, so it is read as an age"));
+        Ok(Self::Ago(age))
+    }
+
     /// Whether the cluster's clock is asked for it.
     pub(super) fn timestamps(&self) -> Timestamps {
         match self {
@@ -58,7 +78,7 @@ impl Moment {
 
     /// Its timestamp in this cluster.
     pub(super) async fn version(&self, client: &Client, connect: &ConnectArgs) -> Result<Timestamp, Failure> {
-        Ok(match self {
+        Ok(match &self.resolve(connect).await? {
             Self::Timestamp(timestamp) => *timestamp,
             Self::Ago(age) => earlier(client.timestamp().await?, *age),
             Self::Date(date_ms) => client.snapshot_at(UNIX_EPOCH + Duration::from_millis(*date_ms)).await?.version(),
@@ -81,6 +101,13 @@ pub(super) fn earlier(now: Timestamp, age: Duration) -> Timestamp {
     let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
     let then = Timestamp::compose(now.physical_ms().saturating_sub(age_ms), now.logical());
     then.min(Timestamp(now.0.saturating_sub(1)))
+}
+
+/// A whole number of seconds, minutes, hours or days: the only durations that never name a snapshot, as in release 0.3.
+fn simple_age(text: &str) -> Option<Duration> {
+    [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)].into_iter().find_map(|(unit, seconds)| {
+        text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds).map(Duration::from_secs)
+    })
 }
 
 /// A duration with a unit, in whole seconds.
@@ -123,6 +150,10 @@ mod tests {
         assert_eq!(parse("2026-01-31"), Ok(Moment::Date(NOON_MS - 12 * 3_600_000)));
         for name in ["before", "before the move", "2026-01-backup", "2026-13-01", "größe", "m"] {
             assert_eq!(parse(name), Ok(Moment::Snapshot(name.to_owned())));
+        }
+        for name in ["1h30m", "1.5h", "90 m", " 90m", "5400000ms"] {
+            assert_eq!(parse(name), Ok(Moment::Snapshot(name.to_owned())));
+            assert_eq!(Moment::parse_time(name), Ok(Moment::Ago(Duration::from_secs(5_400))));
         }
         assert!(parse("0").is_err() && parse("").is_err());
         assert_eq!(date_of(Timestamp::compose(NOON_MS + 999, 7).0), "2026-01-31T12:00:00Z");

@@ -66,3 +66,18 @@ impl ClusterArgs {
         })
     }
 }
+
+/// The value of `--space` in a grant.
+pub(super) fn parse_space(name: &str) -> Result<Target, String> {
+    if name.is_empty() {
+        return Err("the name must not be empty".to_owned());
+    }
+    Ok(Target { account: String::new(), name: name.to_owned() })
+}
+
+/// The value of `--bucket`.
+pub(super) fn parse_bucket(text: &str) -> Result<Target, String> {
+    let names = text.split_once('/').filter(|(account, name)| !account.is_empty() && !name.is_empty());
+    let (account, name) = names.ok_or("expected ACCOUNT/BUCKET, such as shop/users")?;
+    Ok(Target { account: account.to_owned(), name: name.to_owned() })
+}

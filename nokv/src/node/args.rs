@@ -25,7 +25,7 @@ use crate::tls_args::ServerTlsArgs;
 /// The default status port is the gRPC port and this.
 const STATUS_PORT_OFFSET: u16 = 1_000;
 /// Where a node listens by default.
-const DEFAULT_LISTEN: &str = "127.0.0.1:20160";
+pub(crate) const DEFAULT_LISTEN: &str = "127.0.0.1:20160";
 /// What `--status-addr` takes for "none".
 const STATUS_OFF: &str = "off";
 

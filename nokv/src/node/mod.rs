@@ -93,6 +93,7 @@ mod store_client;
 mod store_settings;
 mod tasks;
 
+pub(crate) use self::args::DEFAULT_LISTEN;
 pub use self::args::ServeArgs;
 pub use self::error::NodeError;
 pub use self::failure::{OnFatal, end_process, exit_at_once};

@@ -48,6 +48,19 @@ fn commands_do_what_people_type() {
 }
 
 #[test]
+fn a_snapshot_may_have_the_name_of_a_duration() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    for line in ["put k apple", "snapshot create 0m0s", "put k pear"] {
+        node.does(&words(line));
+    }
+    assert_eq!(node.does(&words("get k --at 0m0s")), "apple\n");
+    assert!(node.does(&words("changes --from 0m0s --no-follow")).contains("pear"));
+    let (code, _, said) = node.run(&words("scan --at 0h0m"));
+    assert!(code == 0 && said.contains("read as an age"), "{said}");
+}
+
+#[test]
 fn the_search_for_a_cluster_ends_with_the_timeout() {
     let mute = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = mute.local_addr().unwrap().to_string();

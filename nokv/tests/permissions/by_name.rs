@@ -55,6 +55,8 @@ async fn a_space_is_granted_used_shown_and_revoked_by_name() {
     for read in ["get --space s k", "scan --space s", "changes --space s --from 1m --no-follow"] {
         assert!(cluster.does("bob", read).contains("apple"), "{read}");
     }
+    // Bob may not list snapshots, so he cannot know that none has this name.
+    assert!(cluster.refuses("bob", "get --space s k --at 1m30s").contains("for an age, write 90s"));
     let client = cluster.client("bob").with_isolation(Isolation::Serializable);
     let space = client.space("s").await.unwrap();
     space.put_with_ttl("brief", "1", Duration::from_millis(1)).await.unwrap();

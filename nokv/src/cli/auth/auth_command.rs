@@ -14,13 +14,14 @@ use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
 use super::access_calls::{role, rules, token, user};
-use super::by_name::{check_import, parse_bucket, parse_space};
+use super::by_name::check_import;
 use crate::auth_text::{GrantText, TableText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::consent::ConsentArgs;
 use crate::cli::data::write_command::definite;
 use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::names::{parse_bucket, parse_space};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 use crate::node::auth_file;

@@ -13,19 +13,6 @@ use crate::cli::exit::Failure;
 use crate::cli::region::args::ClusterArgs;
 use crate::key_view::Names;
 
-pub(super) fn parse_space(name: &str) -> Result<Target, String> {
-    if name.is_empty() {
-        return Err("the name must not be empty".to_owned());
-    }
-    Ok(Target { account: String::new(), name: name.to_owned() })
-}
-
-pub(super) fn parse_bucket(text: &str) -> Result<Target, String> {
-    let names = text.split_once('/').filter(|(account, name)| !account.is_empty() && !name.is_empty());
-    let (account, name) = names.ok_or("expected ACCOUNT/BUCKET, such as shop/carts")?;
-    Ok(Target { account: account.to_owned(), name: name.to_owned() })
-}
-
 /// The spaces that these roles were granted by name.
 pub(super) fn granted_spaces(roles: &[Role]) -> BTreeSet<Space> {
     roles.iter().flat_map(|role| NamedGrant::among(&role.grants)).map(|(_, grant)| grant.space).collect()

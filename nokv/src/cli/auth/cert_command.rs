@@ -156,7 +156,7 @@ pub(crate) fn run(args: &CertArgs) -> Result<Answer, Failure> {
             let text = lines.collect::<String>() + "copy ca.crl to every node and client";
             let json = revoked.certificates.iter().map(|(serial, names)| json!({ "serial": serial, "names": names }));
             let answer = said(args.json, text, &json!({ "revoked": json.collect::<Value>() }));
-            Ok(with_notes(answer, revoked.notes))
+            Ok(answer.with_notes(revoked.notes))
         }
         CertCommand::UpdateCrl { ca_key } => {
             let updated = dir.update_crl(ca_key)?;
@@ -166,7 +166,7 @@ pub(crate) fn run(args: &CertArgs) -> Result<Answer, Failure> {
                 (count, false) => format!("ca.crl is up to date; revoked: {count}"),
             };
             let json = json!({ "revoked": updated.revoked, "changed": updated.is_changed });
-            Ok(with_notes(said(args.json, text, &json), updated.notes))
+            Ok(said(args.json, text, &json).with_notes(updated.notes))
         }
         CertCommand::DropCa { name } => {
             let (dropped, trusted) = dir.drop_ca(name.as_deref())?;
@@ -190,11 +190,7 @@ fn show(created: Created, next: Option<String>, json: bool) -> Answer {
         object.insert("files".to_owned(), json!(files.each_ref().map(|file| file.display().to_string())));
         object.insert("older_cas".to_owned(), json!(older));
     }
-    with_notes(said(json, text, &value), notes)
-}
-
-fn with_notes(answer: Answer, notes: Vec<String>) -> Answer {
-    if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) }
+    said(json, text, &value).with_notes(notes)
 }
 
 fn list(dir: &CertsDir, json: bool) -> Result<Answer, Failure> {
@@ -222,7 +218,7 @@ fn list(dir: &CertsDir, json: bool) -> Result<Answer, Failure> {
         });
         table.row([entry.file, names, issuer, days, entry.problem.unwrap_or_default()]);
     }
-    Ok(with_notes(Answer::ok(table.render()).with_exit(exit), notes.into_iter().collect()))
+    Ok(Answer::ok(table.render()).with_exit(exit).with_notes(notes))
 }
 
 fn certificate_json(certificate: &Certificate) -> Value {

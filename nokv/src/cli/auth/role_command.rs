@@ -12,11 +12,12 @@ use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
 use super::access_calls::role;
-use super::by_name::{granted_spaces, is_dropped, parse_bucket, parse_space, replace, role_json};
+use super::by_name::{granted_spaces, is_dropped, replace, role_json};
 use crate::auth_text::{GrantText, RoleText, SpaceText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::names::{parse_bucket, parse_space};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 use crate::key_view::Names;

@@ -150,7 +150,7 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };
     notes.extend(of_log.as_deref());
     let answer = Answer::ok(table(&backups) + &interval_lines("restorable", &windows));
-    Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) })
+    Ok(answer.with_notes(notes))
 }
 
 pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
@@ -183,8 +183,7 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
     let answer = said(at.cluster.output.json, format!("{text}files: {intact} intact, {damaged} unreadable"), &value);
     let mut notes = Vec::from_iter(raw_note(&without_raw_keys));
     notes.extend(has_log.then(|| super::log::NO_RAW_KEYS.to_owned()));
-    let answer =
-        if notes.is_empty() || at.cluster.output.json { answer } else { answer.with_note(notes.join("\nnote: ")) };
+    let answer = if at.cluster.output.json { answer } else { answer.with_notes(notes) };
     Ok(answer.with_exit(if damaged == 0 { Exit::Ok } else { Exit::Error }))
 }
 

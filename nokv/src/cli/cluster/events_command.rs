@@ -42,7 +42,7 @@ pub(crate) struct EventsArgs {
 
 /// The time that `--since` names, in milliseconds since 1970.
 fn since_ms(text: &str) -> Result<u64, String> {
-    match text.parse() {
+    match Moment::parse_time(text) {
         Ok(Moment::Date(date_ms)) => Ok(date_ms),
         Ok(Moment::Ago(age)) => {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age);

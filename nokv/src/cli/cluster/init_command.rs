@@ -220,7 +220,7 @@ impl Init<'_> {
         let value =
             json!({ "cluster_id": cluster_id, "created": created, "stores": stores, "access_control": enabled });
         let answer = said(self.args.output.json, text, &value);
-        Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) })
+        Ok(answer.with_notes(notes))
     }
 }
 

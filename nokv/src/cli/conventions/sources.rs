@@ -5,13 +5,13 @@ use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
 
 use super::{config_file, parse_alone};
+use crate::cli::exit::note;
 
 pub(super) const CONFIG_FILE: &str = "config-file";
 /// The Jaro similarity above which an unknown name counts as a misspelling.
@@ -106,10 +106,6 @@ fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> 
         }
     }
     Ok(settings)
-}
-
-fn note(text: &str) {
-    let _ = writeln!(std::io::stderr(), "note: {text}");
 }
 
 /// An empty value often comes from a template. Without these flags a node would begin a new cluster, or be unprotected.

@@ -1,7 +1,6 @@
 //! `nokv changes`: prints the change feed, a line for each event, until it is interrupted.
 //! A named feed is acknowledged only up to what has been read from standard output.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,7 +12,7 @@ use super::feed_output::FeedOutput;
 use super::read_command::with_base64;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
-use crate::cli::exit::{Answer, Failure};
+use crate::cli::exit::{Answer, Failure, note};
 use crate::cli::json::line;
 use crate::cli::moment::Moment;
 use crate::cli::runtime::runtime;
@@ -73,7 +72,11 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             return Ok(said(json, format!("feed {name} removed"), &json!({ "name": name, "removed": true })));
         }
         let now = client.timestamp().await?;
-        let position = match &args.from {
+        let moment = match &args.from {
+            Some(moment) => Some(moment.resolve(&args.connect).await?),
+            None => None,
+        };
+        let position = match &moment {
             Some(moment) => position_of(moment, &client, &args.connect).await?,
             None => named.as_ref().and_then(NamedFeed::position).unwrap_or(now).into(),
         };
@@ -85,7 +88,7 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             note(&format!("feed {name} is new or has expired; it starts now"));
         }
         let changes = subscribe(&client, args, from).await?.resuming(position);
-        let mut changes = match (&args.from, &named) {
+        let mut changes = match (&moment, &named) {
             (None, Some(named)) => changes.named(named),
             (Some(Moment::Ago(_) | Moment::Date(_)), _) => changes.since_date().await?,
             _ => changes,
@@ -182,10 +185,6 @@ async fn acknowledge(named: &mut Option<NamedFeed>, resolved: Timestamp) -> nokv
 
 fn unwritten(error: &std::io::Error) -> Failure {
     Failure::error(format!("failed to write to standard output: {error}"))
-}
-
-fn note(text: &str) {
-    let _ = writeln!(std::io::stderr(), "note: {text}");
 }
 
 /// Resolved timestamps are for programs, and are printed only as JSON.

@@ -278,8 +278,7 @@ fn scan(opened: &Opened, (start, end): (&KeyText, &KeyText), limit: usize, json:
     let more = next.map(|next| format!("more rows are available; continue from {next}, or raise --limit"));
     let open = (pending > 0)
         .then(|| format!("{pending} keys were skipped: the outcome of their transactions is recorded on other stores"));
-    let notes: Vec<String> = more.into_iter().chain(open).collect();
-    Ok(if notes.is_empty() { answer } else { answer.with_note(notes.join("; ")) })
+    Ok(answer.with_notes(more).with_notes(open))
 }
 
 fn is_used(dir: &Path) -> bool {
@@ -384,7 +383,7 @@ fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
         false => Answer::ok(""),
     };
     out.finish()?;
-    Ok(note.into_iter().fold(answer, Answer::with_note))
+    Ok(answer.with_notes(note))
 }
 
 /// Returns the number of pairs, and what the export of a node lacks.

@@ -85,7 +85,7 @@ pub(crate) fn export(ExportArgs { file: path, selection }: &ExportArgs) -> Resul
         file.finish()?;
         let (text, fields) = (format!("{pairs} pairs exported"), json!({ "pairs": pairs, "timestamp": at.0 }));
         let answer = if is_new_file { said(connect.output.json, text, &fields) } else { Answer::ok("") };
-        Ok(omitted.into_iter().fold(answer, Answer::with_note))
+        Ok(answer.with_notes(omitted))
     })
 }
 

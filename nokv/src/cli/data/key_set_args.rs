@@ -4,13 +4,14 @@
 use clap::Args;
 use nokv_client::{Client, Timestamp, is_reserved};
 use nokv_gateway::KeySet;
+use nokv_server::names::Target;
 use nokv_topology::KeyText;
 
-use super::load_command::parse_bucket;
 use super::space_command::{InSpace, not_found};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::exit::Failure;
 use crate::cli::moment::Moment;
+use crate::cli::names::parse_bucket;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct KeySetArgs {
@@ -18,7 +19,7 @@ pub(super) struct KeySetArgs {
     pub(super) in_space: InSpace,
     /// Use the entries of a gateway's bucket instead of plain keys
     #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, conflicts_with = "space")]
-    pub(super) bucket: Option<(String, String)>,
+    pub(super) bucket: Option<Target>,
 }
 
 impl KeySetArgs {
@@ -30,7 +31,7 @@ impl KeySetArgs {
     pub(super) fn name(&self) -> String {
         match (&self.in_space.space, &self.bucket) {
             (Some(space), _) => format!("space {space:?}"),
-            (None, Some((account, bucket))) => format!("bucket {account}/{bucket}"),
+            (None, Some(Target { account, name: bucket })) => format!("bucket {account}/{bucket}"),
             (None, None) => "plain keys".to_owned(),
         }
     }
@@ -38,7 +39,7 @@ impl KeySetArgs {
     pub(super) async fn open(&self, client: &Client) -> Result<KeySet, Failure> {
         match (&self.in_space.space, &self.bucket) {
             (Some(space), _) => KeySet::space(client, space).await?.ok_or_else(|| not_found(space)),
-            (None, Some((account, bucket))) => {
+            (None, Some(Target { account, name: bucket })) => {
                 KeySet::bucket(client, account, bucket).await?.ok_or_else(|| Failure::not_found(self.name()))
             }
             (None, None) => Ok(KeySet::plain(client)),

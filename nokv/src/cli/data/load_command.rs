@@ -9,10 +9,12 @@ use clap::Args;
 use nokv_client::Client;
 use nokv_gateway::{BulkLoad, LoadError};
 use nokv_proto::errors::{ErrorCode, tag};
+use nokv_server::names::Target;
 
 use super::record_file::{FileArgs, Records, invalid_input, open};
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::names::parse_bucket;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadArgs {
@@ -22,7 +24,7 @@ pub(crate) struct LoadArgs {
     options: FileArgs,
     /// Load into a gateway's bucket instead of plain keys, and maintain its indexes
     #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, group = "into")]
-    bucket: Option<(String, String)>,
+    bucket: Option<Target>,
     /// Load into this space instead of plain keys
     #[arg(long, value_name = "NAME", group = "into")]
     space: Option<String>,
@@ -31,11 +33,6 @@ pub(crate) struct LoadArgs {
     ttl: Option<String>,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
-}
-
-pub(super) fn parse_bucket(text: &str) -> Result<(String, String), &'static str> {
-    let (account, bucket) = text.split_once('/').ok_or("expected ACCOUNT/BUCKET, such as shop/users")?;
-    Ok((account.to_owned(), bucket.to_owned()))
 }
 
 pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
@@ -49,7 +46,7 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
     checked.try_for_each(|record| record.map(drop)).map_err(invalid_input)?;
     (&file).seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
-        let bucket = args.bucket.as_ref().map(|(account, bucket)| (account.as_str(), bucket.as_str()));
+        let bucket = args.bucket.as_ref().map(|it| (it.account.as_str(), it.name.as_str()));
         let mut load = match &args.space {
             Some(space) => BulkLoad::begin_in_space(client.clone(), space).await?,
             None => BulkLoad::begin(client.clone(), bucket).await?,

@@ -3,14 +3,15 @@
 
 use clap::Args;
 use nokv_client::{Client, KeyLocation, Replica};
+use nokv_server::names::Target;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
-use super::load_command::parse_bucket;
 use super::space_command::InSpace;
 use super::write_command::definite;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
+use crate::cli::names::parse_bucket;
 use crate::cli::table::Table;
 
 #[derive(Clone, Debug, Args)]
@@ -22,7 +23,7 @@ pub(crate) struct LocateArgs {
     in_space: InSpace,
     /// Use the entries of a gateway's bucket instead of plain keys
     #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, conflicts_with = "space")]
-    bucket: Option<(String, String)>,
+    bucket: Option<Target>,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
 }
@@ -32,7 +33,9 @@ pub(crate) fn run(args: &LocateArgs) -> Result<Answer, Failure> {
     let timestamps = if args.bucket.is_some() { Timestamps::Needed } else { Timestamps::NotNeeded };
     args.connect.with_client(args.in_space.timestamps(timestamps), async |client: Client| {
         let layout = match &args.bucket {
-            Some((account, bucket)) => Some(nokv_gateway::bucket_layout(&client, account, bucket).await?),
+            Some(Target { account, name: bucket }) => {
+                Some(nokv_gateway::bucket_layout(&client, account, bucket).await?)
+            }
             None => args.in_space.open(&client).await?.map(|space| space.layout().clone()),
         };
         let mut rows = Vec::new();

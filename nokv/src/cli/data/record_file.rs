@@ -159,7 +159,7 @@ impl<R: Read> Records<R> {
             (expired > 0).then(|| format!("{expired} entries have expired since the export, and were skipped")),
         );
         let answer = Answer::ok(format!("{pairs} pairs loaded\n"));
-        if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) }
+        answer.with_notes(notes)
     }
 
     fn read(&mut self) -> io::Result<Option<FileEntry>> {

@@ -57,7 +57,6 @@ impl Stores {
     /// Adds the command's own note, and says if placement is unavailable.
     pub(crate) fn noted(&self, answer: Answer, own: Option<String>) -> Answer {
         let down = "placement is unavailable, so the stores were asked directly; see `nokv doctor`";
-        let notes = Vec::from_iter(own.as_deref().into_iter().chain(self.is_placement_down.then_some(down)));
-        if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) }
+        answer.with_notes(own).with_notes(self.is_placement_down.then_some(down))
     }
 }

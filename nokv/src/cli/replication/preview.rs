@@ -7,7 +7,7 @@ use nokv_replication::{Error, Site};
 use tokio::time::timeout;
 
 use crate::cli::consent::Preview;
-use crate::cli::exit::{Answer, Failure};
+use crate::cli::exit::Failure;
 use crate::cli::moment::date_of;
 
 pub(super) const REPEAT: &str = "the command is unfinished; remove the cause, and run it again";
@@ -38,10 +38,6 @@ pub(super) async fn raw_keys(site: &Site, consequence: &str) -> Option<String> {
         _ => "may have",
     };
     Some(format!("{} {verb} raw keys, which are not replicated: {consequence}", site.name()))
-}
-
-pub(super) fn with_notes(answer: Answer, notes: &[String]) -> Answer {
-    if notes.is_empty() { answer } else { answer.with_note(notes.join("\nnote: ")) }
 }
 
 /// Exit code 3 with `remedy` if one of `sites` may have changed.

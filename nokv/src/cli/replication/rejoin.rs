@@ -9,7 +9,7 @@ use nokv_replication::Link;
 use serde_json::json;
 
 use super::peer::LinkArgs;
-use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown, with_notes};
+use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown};
 use super::saved_file::{self, SavedFile, describe, metadata_of};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::consent::{ConsentArgs, Preview};
@@ -105,7 +105,7 @@ pub(super) async fn rejoin(args: &RejoinArgs) -> Result<Answer, Failure> {
     });
     notes.extend(preview.notes);
     notes.push("run `nokv replication run` to catch up; the mode is asynchronous until `nokv replication mode`".into());
-    Ok(with_notes(said(json, text, &value), &notes))
+    Ok(said(json, text, &value).with_notes(notes))
 }
 
 fn choose_file(path: Option<&Path>, cluster_id: u64) -> Result<SavedFile, Failure> {

@@ -9,7 +9,7 @@ use nokv_replication::{Error, Failover, Link, Options, Site};
 use serde_json::json;
 
 use super::peer::{LinkArgs, PeerArgs};
-use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown, with_notes};
+use super::preview::{HIDDEN, REPEAT, failure, raw_keys, shown};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::consent::ConsentArgs;
 use crate::cli::exit::{Answer, Exit, Failure};
@@ -92,7 +92,7 @@ pub(super) async fn switchover(args: &SwitchoverArgs) -> Result<Answer, Failure>
     let value = json!({
         "primary": new.name(), "standby": old.name(), "switched_at": (last != 0).then_some(last), "shared": shared,
     });
-    Ok(with_notes(said(json, text, &value), &notes))
+    Ok(said(json, text, &value).with_notes(notes))
 }
 
 /// Aborts the switchover if possible, and says whether writes may still be refused. `None`: a signal came.
@@ -164,7 +164,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<Answer, Failure> {
     })?;
     let mut notes = vec![note, "commits wait for no standby now".into(), RAW_KEYS_STAY.into()];
     notes.extend(away);
-    Ok(with_notes(said(json, text, &value), &notes))
+    Ok(said(json, text, &value).with_notes(notes))
 }
 
 pub(super) async fn stop(args: &StopArgs) -> Result<Answer, Failure> {
@@ -178,5 +178,5 @@ pub(super) async fn stop(args: &StopArgs) -> Result<Answer, Failure> {
     }
     site.stop().await.map_err(|error| failure(error, &[&site], REPEAT))?;
     let answer = said(json, format!("replication is stopped on {}", site.name()), &json!({ "role": "none" }));
-    Ok(with_notes(answer, &preview.notes))
+    Ok(answer.with_notes(&preview.notes))
 }

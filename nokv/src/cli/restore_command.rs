@@ -61,7 +61,7 @@ pub(super) struct RestoreArgs {
     history: Option<u64>,
     /// Point in time to restore with the log backup: a timestamp, a date (UTC unless it names a zone), an age such as
     /// 10m, or "latest"
-    #[arg(long, value_name = "MOMENT")]
+    #[arg(long, value_name = "MOMENT", value_parser = Moment::parse_time)]
     to: Option<Moment>,
     /// Restore only the transactional keys with this prefix
     #[arg(long, value_name = "KEY")]

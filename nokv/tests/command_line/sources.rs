@@ -123,3 +123,9 @@ fn the_standalone_address_gives_way_to_every_source() {
         assert_eq!(options.advertise.as_deref(), advertised, "{variable:?}");
     }
 }
+
+#[test]
+fn a_gateway_does_not_wait_for_a_name_that_no_cluster_can_have() {
+    let error = parse("gateway --cluster-name shop/eu", &[]).unwrap_err();
+    assert!(error.contains("letters, digits"), "{error}");
+}

@@ -113,8 +113,8 @@ async fn list(args: &ListArgs) -> Result<Answer, Failure> {
 }
 
 async fn show(args: &OneArgs) -> Result<Answer, Failure> {
-    let id = args.store.id(&args.cluster).await?;
     let view = args.cluster.placement()?.view(0).await?;
+    let id = args.store.id_among(&view.stores)?;
     let store = find(&view.stores, id)?;
     if args.cluster.output.json {
         return Ok(Answer::json(&store_json(store)));

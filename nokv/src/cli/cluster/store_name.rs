@@ -3,7 +3,9 @@
 
 use std::str::FromStr;
 
+use nokv_client::names_a_port;
 use nokv_proto::metapb::{Store, StoreState};
+use nokv_proto::nokvpb::StoreView;
 
 use crate::cli::exit::Failure;
 use crate::cli::region::args::ClusterArgs;
@@ -18,11 +20,9 @@ impl FromStr for StoreName {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match (text.parse(), text.rsplit_once(':')) {
-            (Ok(id @ 1..), _) => Ok(Self::Id(id)),
-            (_, Some((host, port))) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                Ok(Self::Address(text.to_owned()))
-            }
+        match text.parse() {
+            Ok(id @ 1..) => Ok(Self::Id(id)),
+            _ if names_a_port(text) => Ok(Self::Address(text.to_owned())),
             _ => Err("expected a store id, which is at least 1, or HOST:PORT"),
         }
     }
@@ -45,9 +45,16 @@ impl StoreName {
     pub(super) async fn id(&self, cluster: &ClusterArgs) -> Result<u64, Failure> {
         match self {
             Self::Id(id) => Ok(*id),
+            Self::Address(_) => self.id_among(&cluster.placement()?.view(0).await?.stores),
+        }
+    }
+
+    /// The id, for a caller that has placement's view already.
+    pub(super) fn id_among(&self, stores: &[StoreView]) -> Result<u64, Failure> {
+        match self {
+            Self::Id(id) => Ok(*id),
             Self::Address(address) => {
-                let stores = cluster.placement()?.view(0).await?.stores;
-                store_at(address, &stores.into_iter().filter_map(|view| view.store).collect::<Vec<_>>())
+                store_at(address, &Vec::from_iter(stores.iter().filter_map(|it| it.store.clone())))
             }
         }
     }

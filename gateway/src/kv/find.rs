@@ -53,6 +53,9 @@ pub(crate) async fn find(
     let mut candidates = Candidates { index, wanted: &search.wanted, is_reverse: listing.reverse, previous: None };
     let ranges = unread(client, bucket, &mut candidates, listing, at).await?;
     let (mut page, mut bytes, mut at_once) = (Page::default(), 0, ENTRIES_AT_FIRST);
+    // Long numbers that share an entry value are all compared before the first of them is returned.
+    let (compared, mut tie) = (candidates.previous.as_ref().map(|(value, _)| value.clone()), None);
+    let is_range = matches!(search.wanted, Wanted::Between(..));
     for mut range in ranges {
         loop {
             let entries = match listing.reverse {
@@ -84,13 +87,17 @@ pub(crate) async fn find(
             }
             for (value, key) in found {
                 let Some(entry) = there.remove(&key) else { continue };
-                if !candidates.accept(&key, &entry.value, value)? {
+                if !candidates.accept(&key, &entry.value, value.clone())? {
                     continue;
                 }
                 if page.items.len() == listing.limit || bytes >= PAGE_BYTES {
                     page.has_more = true;
+                    if tie.as_ref() == Some(&value) {
+                        continue;
+                    }
                     return area.confirm_absence(client).await.map(|()| page);
                 }
+                tie = (is_range && is_long(&value) && compared.as_ref() != Some(&value)).then_some(value);
                 let value = (!listing.keys_only).then_some(entry.value);
                 bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
                 page.items.push((key, value));

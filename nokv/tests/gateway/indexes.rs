@@ -251,7 +251,7 @@ fn numbers_beyond_64_bits_are_exact_or_refused() {
     assert_eq!(keys(&served, &apart), Vec::from_iter(numbers[1..7].iter().map(|number| format!("k{number}"))));
     let unordered = served.ask("GET", &format!("{USERS}/kv?index=n&from=1e29"), &[], "");
     assert!(unordered.status == 400 && unordered.text().contains("as strings"), "{unordered:?}");
-    for (key, number) in [("a", 10_i128.pow(35) + 1), ("b", 10_i128.pow(35))] {
+    for (key, number) in [("a", 10_i128.pow(35) + 1), ("aa", 10_i128.pow(35) + 1), ("b", 10_i128.pow(35))] {
         assert_eq!(put(key, &format!(r#"{{"n": [{number}]}}"#)).status, 204);
     }
     for page in ["limit=1", "after=a", "after=b&reverse=true"] {

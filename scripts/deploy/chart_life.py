@@ -134,6 +134,10 @@ class ChartLife:
     def three_nodes(self) -> None:
         """back to three nodes"""
         refused("more volumes than nodes", "helm", "upgrade", "db", CHART, VALUES)
+        upgrade = ("helm", "upgrade", "db", CHART, "--reset-then-reuse-values")
+        refused("is invalid", *upgrade, "--set-string=gateway.resources.limits.cpu=-1")
+        refused("the last upgrade failed", *upgrade, "--set=nodes=3,shrinkTo=3")
+        self.upgrade("nodes=5,shrinkTo=0")
         for name in "db-4", "db-3":
             print(self.nokv("store", "remove", f"{name}.db.default.svc.cluster.local:20160", "--wait"))
         self.upgrade("nodes=3,shrinkTo=3", *WAIT)

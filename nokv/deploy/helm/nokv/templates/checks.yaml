@@ -26,6 +26,13 @@
 {{- end }}
 {{- end }}
 {{- with (lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name).spec }}
+{{/* After a failed upgrade, Helm reuses the values from before it, with any old shrinkTo. */}}
+{{- if lt $nodes (int .replicas) }}
+{{- $last := lookup "v1" "Secret" $.Release.Namespace (printf "sh.helm.release.v1.%s.v%d" $.Release.Name (sub $.Release.Revision 1)) }}
+{{- if eq (dig "metadata" "labels" "status" "" $last) "failed" }}
+{{- fail (printf "the last upgrade failed, and this one would stop nodes: first upgrade with nodes=%d,shrinkTo=0" (int .replicas)) }}
+{{- end }}
+{{- end }}
 {{- $args := (first .template.spec.containers).args }}
 {{- if and (has "--ca-path=/etc/nokv/tls/ca.crt" $args) (not (has "--tls=accept" $args)) (not $.Values.tls.secretName) }}
 {{- fail (print "this turns TLS off: first upgrade with extraArgs={--tls=accept}; " $advice) }}

@@ -149,24 +149,31 @@ struct Guarded<D> {
     directory: D,
     link: PlacementLink,
     listed: Listed,
-    verdict: OnceLock<watch::Receiver<Verdict>>,
+    /// With the time at which the stores were first asked.
+    verdict: OnceLock<(watch::Receiver<Verdict>, Instant)>,
 }
 
-impl<D> Guarded<D> {
+impl<D: RegionDirectory> Guarded<D> {
     /// The first call starts the task: a client may be created outside of a runtime.
-    fn verdict(&self) -> watch::Receiver<Verdict> {
+    fn verdict(&self) -> (watch::Receiver<Verdict>, Instant) {
         let start = || {
             let (sender, receiver) = watch::channel(None);
             tokio::spawn(keep_asking(self.link.clone(), self.listed, sender));
-            receiver
+            (receiver, Instant::now())
         };
         self.verdict.get_or_init(start).clone()
     }
-}
 
-async fn passed(mut verdict: watch::Receiver<Verdict>) -> Result<(), DirectoryError> {
-    let known: Verdict = verdict.wait_for(Option::is_some).await.ok().and_then(|known| (*known).clone());
-    known.unwrap_or_else(|| Err(DirectoryError("the runtime of this client has ended".to_owned())))
+    /// Waits only briefly: the caller checks its deadline between lookups.
+    async fn pass(&self) -> Result<(), DirectoryError> {
+        let (mut verdict, began) = self.verdict();
+        drop(timeout_at(began + GRACE, verdict.wait_for(Option::is_some)).await);
+        // Whoever answers at the only address will be chosen, so waiting for it would exclude nobody.
+        if self.link.addresses().len() == 1 {
+            return Ok(());
+        }
+        verdict.borrow().clone().unwrap_or_else(|| Err(DirectoryError("the stores have not responded".to_owned())))
+    }
 }
 
 /// Ends when there is nothing more to learn, or with the client.
@@ -193,14 +200,14 @@ async fn keep_asking(link: PlacementLink, listed: Listed, verdict: watch::Sender
 impl<D: RegionDirectory> RegionDirectory for Guarded<D> {
     fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
         Box::pin(async move {
-            passed(self.verdict()).await?;
+            self.pass().await?;
             self.directory.region(key).await
         })
     }
 
     fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
         Box::pin(async move {
-            passed(self.verdict()).await?;
+            self.pass().await?;
             self.directory.address(store_id).await
         })
     }
@@ -235,13 +242,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_address_is_given_out_before_a_store_has_answered() {
-        let closed = tokio::net::TcpSocket::new_v4().unwrap();
-        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = closed.local_addr().unwrap().to_string();
-        let topology = crate::Topology::new([(1, address.clone())], []).unwrap();
-        let directory = PlacementLink::new([address]).guard(Listed::AllStores, crate::StaticDirectory::new(topology));
-        let error = directory.address(1).await.unwrap_err().to_string();
-        assert!(error.contains("cannot connect"), "{error}");
+    async fn no_address_is_given_out_before_one_of_several_stores_has_answered() {
+        let mute = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        for (stores, is_given) in [(1, true), (2, false)] {
+            let addresses = Vec::from_iter(mute.iter().take(stores).map(|it| it.local_addr().unwrap().to_string()));
+            let directory = crate::StaticDirectory::new(crate::Topology::new([(1, addresses[0].clone())], []).unwrap());
+            let guarded = PlacementLink::new(addresses).guard(Listed::AllStores, directory);
+            let late = DirectoryError("the stores have not responded".to_owned()).to_string();
+            assert_eq!(guarded.address(1).await.err().map(|it| it.to_string()), (!is_given).then_some(late));
+        }
     }
 }

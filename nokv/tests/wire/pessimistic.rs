@@ -129,6 +129,20 @@ async fn who_waits_is_served_in_order_and_learns_of_commits() {
 }
 
 #[tokio::test]
+async fn a_request_that_was_rolled_back_while_it_waited_takes_no_lock() {
+    let rig = Rig::start().await;
+    let mut client = client(&rig).await;
+    locked(&mut client, lock(10, 10, &["k"])).await;
+    let given_up = wait_for(&mut client, PessimisticLockRequest { wake_up_mode: 1, ..lock(20, 20, &["k"]) }).await;
+    release(&mut client, 20, &["k"]).await;
+    release(&mut client, 10, &["k"]).await;
+    assert!(error(&given_up.await.unwrap()).locked.is_some());
+    assert!(locked(&mut client, lock(30, 30, &["k"])).await.errors.is_empty());
+    drop(client);
+    rig.stop().await;
+}
+
+#[tokio::test]
 async fn a_request_for_several_keys_gets_them_after_waiting() {
     let rig = Rig::start().await;
     let mut client = client(&rig).await;

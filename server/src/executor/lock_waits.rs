@@ -19,7 +19,8 @@ use futures_util::future::poll_immediate;
 use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, LOCKING_READS_KEEP_MAX_TS, OVERLOOK_DEADLOCKS};
 use nokv_engine::{Engine, fail_point};
 use nokv_percolator::{
-    CloseSharedLocks, ConflictReason, Key, KeyError, LockInfo, LockMode, PessimisticLock, Timestamp, WaitFor,
+    CloseSharedLocks, ConflictReason, Key, KeyError, LockInfo, LockMode, PessimisticLock, PessimisticRollback,
+    Timestamp, WaitFor,
 };
 use nokv_raftstore::RequestContext;
 use parking_lot::Mutex;
@@ -70,6 +71,8 @@ struct Entry {
     woken: Arc<Notify>,
     /// The circle that it would wait in for ever.
     refused: Option<Vec<WaitFor>>,
+    /// The highest `for_update_ts` up to which its transaction has released this key since the wait began.
+    rolled_back: Option<Timestamp>,
 }
 
 /// A place in the queue of a key, until it is dropped.
@@ -92,7 +95,8 @@ impl LockWaits {
         let place = self.next.fetch_add(1, Ordering::Relaxed);
         let woken = Arc::new(Notify::new());
         let mut queue = self.queue.lock();
-        let own = ((key.clone(), place), Entry { txn, holders, woken: woken.clone(), refused: None });
+        let own =
+            ((key.clone(), place), Entry { txn, holders, woken: woken.clone(), refused: None, rolled_back: None });
         let waits: Vec<WaitFor> = [(&own.0, &own.1)].into_iter().chain(queue.iter()).flat_map(waits_for).collect();
         let circle = WaitFor::find_circle(&waits, txn).filter(|_| !failpoint::is_on(OVERLOOK_DEADLOCKS));
         if let Some(circle) = circle {
@@ -202,6 +206,11 @@ impl Wait<'_> {
         }
     }
 
+    fn is_rolled_back(&self, for_update_ts: Timestamp) -> bool {
+        let queue = self.waits.queue.lock();
+        queue.get(&(self.key.clone(), self.place)).is_some_and(|entry| entry.rolled_back >= Some(for_update_ts))
+    }
+
     fn is_first(&self) -> bool {
         let queue = self.waits.queue.lock();
         let first = queue.range((self.key.clone(), 0)..).next();
@@ -226,6 +235,17 @@ impl<E: Engine> Executor<E> {
     /// The transactions that wait here for another one's lock.
     pub fn lock_waits(&self) -> Vec<WaitFor> {
         self.lock_waits.all()
+    }
+
+    /// Keeps the requests that `rollback` undoes from taking the locks that they wait for. Nobody would release those,
+    /// and on expiry each could pass to the next request that was given up.
+    pub(crate) fn cancel_waits(&self, rollback: &PessimisticRollback) {
+        let mut queue = self.lock_waits.queue.lock();
+        for ((key, _), entry) in queue.iter_mut().filter(|(_, entry)| entry.txn == rollback.start_ts) {
+            if rollback.keys.is_empty() || rollback.keys.iter().any(|it| *key == it.as_encoded()) {
+                entry.rolled_back = entry.rolled_back.max(Some(rollback.for_update_ts));
+            }
+        }
     }
 
     /// Records the resource group tag of a lock request of `txn`, for reports of deadlocks.
@@ -375,6 +395,9 @@ impl<E: Engine> Authorized<'_, E> {
                 self.write(context, &CloseSharedLocks { key }).await?;
             }
             queued.sleep(deadline).await;
+            if queued.is_rolled_back(command.for_update_ts) {
+                return Ok(Err(refusal));
+            }
             woken_from = (wanted != Wanted::NewestValue && command.keys.len() == 1).then(|| lock.clone());
         }
     }

@@ -146,6 +146,7 @@ pub(crate) async fn pessimistic_rollback<E: Engine>(
         start_ts: Timestamp(request.start_version),
         for_update_ts: Timestamp(request.for_update_ts),
     };
+    executor.cancel_waits(&command);
     let result = if command.keys.is_empty() {
         // Without keys it means all pessimistic locks of the transaction in the region.
         executor.release_region(&context, command.start_ts, command.for_update_ts).await

@@ -53,21 +53,6 @@ impl Moment {
         parse_duration(text).map(Self::Ago).or_else(|_| text.parse())
     }
 
-    /// Turns a name that is also a duration into an age, if the cluster says that it has no such snapshot.
-    pub(super) async fn resolve(&self, connect: &ConnectArgs) -> Result<Self, Failure> {
-        let Self::Snapshot(name) = self else { return Ok(self.clone()) };
-        let Ok(age) = parse_duration(name) else { return Ok(self.clone()) };
-        let snapshots = connect.client_of_cluster()?.list_snapshots().await.map_err(|error| {
-            let advice = format!("{name:?} may name a snapshot; for an age, write {}s", age.as_secs().max(1));
-            Failure::from(error).with_advice(advice)
-        })?;
-        if snapshots.iter().any(|it| it.name == *name) {
-            return Ok(self.clone());
-        }
-        note(&format!("there is no snapshot {name:?}, so it is read as an age"));
-        Ok(Self::Ago(age))
-    }
-
     /// Whether the cluster's clock is asked for it.
     pub(super) fn timestamps(&self) -> Timestamps {
         match self {
@@ -78,21 +63,47 @@ impl Moment {
 
     /// Its timestamp in this cluster.
     pub(super) async fn version(&self, client: &Client, connect: &ConnectArgs) -> Result<Timestamp, Failure> {
-        Ok(match &self.resolve(connect).await? {
-            Self::Timestamp(timestamp) => *timestamp,
-            Self::Ago(age) => earlier(client.timestamp().await?, *age),
-            Self::Date(date_ms) => client.snapshot_at(UNIX_EPOCH + Duration::from_millis(*date_ms)).await?.version(),
-            Self::Snapshot(name) => match connect.client_of_cluster()?.named_snapshot(name).await {
-                Ok(snapshot) => snapshot.version(),
-                Err(error) if error.code() == ErrorCode::HistoryEnded => return Err(error.into()),
-                Err(Error::Refused { reason, .. }) => {
-                    let advice = "specify a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
-                        see `nokv snapshot list`";
-                    return Err(Failure { advice: Some(advice.to_owned()), ..Failure::refused(reason) });
+        Ok(self.resolve(client, connect).await?.0)
+    }
+
+    /// Its timestamp, and whether it is a time of the clock. A name that is also a duration is an age if the cluster
+    /// says that it has no such snapshot.
+    pub(super) async fn resolve(&self, client: &Client, connect: &ConnectArgs) -> Result<(Timestamp, bool), Failure> {
+        let age = match self {
+            Self::Timestamp(timestamp) => return Ok((*timestamp, false)),
+            Self::Ago(age) => *age,
+            Self::Date(date_ms) => {
+                return Ok((client.snapshot_at(UNIX_EPOCH + Duration::from_millis(*date_ms)).await?.version(), true));
+            }
+            Self::Snapshot(name) => {
+                let found = connect.client_of_cluster()?.named_snapshot(name).await;
+                match (found, parse_duration(name).ok()) {
+                    (Ok(snapshot), _) => return Ok((snapshot.version(), false)),
+                    (Err(error), Some(age)) if error.code() == ErrorCode::NotFound => {
+                        note(&format!("there is no snapshot {name:?}, so it is read as an age"));
+                        age
+                    }
+                    (Err(error), age) => return Err(failed_lookup(error, name, age)),
                 }
-                Err(error) => return Err(error.into()),
-            },
-        })
+            }
+        };
+        Ok((earlier(client.timestamp().await?, age), true))
+    }
+}
+
+/// The failure to find the snapshot `name`, which may also be read as `age`.
+fn failed_lookup(error: Error, name: &str, age: Option<Duration>) -> Failure {
+    match (error, age) {
+        (error, _) if error.code() == ErrorCode::HistoryEnded => error.into(),
+        (error, Some(age)) => {
+            let advice = format!("{name:?} may name a snapshot; for an age, write {}s", age.as_secs().max(1));
+            Failure::from(error).with_advice(advice)
+        }
+        (Error::Refused { reason, .. }, None) => Failure::refused(reason).with_advice(
+            "specify a timestamp, an age (10m), a date (2026-01-31T12:00Z) or a snapshot name; \
+             see `nokv snapshot list`",
+        ),
+        (error, None) => error.into(),
     }
 }
 

@@ -72,13 +72,9 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             return Ok(said(json, format!("feed {name} removed"), &json!({ "name": name, "removed": true })));
         }
         let now = client.timestamp().await?;
-        let moment = match &args.from {
-            Some(moment) => Some(moment.resolve(&args.connect).await?),
-            None => None,
-        };
-        let position = match &moment {
+        let (position, is_time) = match &args.from {
             Some(moment) => position_of(moment, &client, &args.connect).await?,
-            None => named.as_ref().and_then(NamedFeed::position).unwrap_or(now).into(),
+            None => (named.as_ref().and_then(NamedFeed::position).unwrap_or(now).into(), false),
         };
         let from = position.timestamp();
         if from > client.timestamp().await? {
@@ -88,9 +84,9 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             note(&format!("feed {name} is new or has expired; it starts now"));
         }
         let changes = subscribe(&client, args, from).await?.resuming(position);
-        let mut changes = match (&moment, &named) {
+        let mut changes = match (&args.from, &named) {
             (None, Some(named)) => changes.named(named),
-            (Some(Moment::Ago(_) | Moment::Date(_)), _) => changes.since_date().await?,
+            _ if is_time => changes.since_date().await?,
             _ => changes,
         };
         let mut output = FeedOutput::new(from);
@@ -114,13 +110,14 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
     })
 }
 
-async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) -> Result<FeedPosition, Failure> {
+/// The position, and whether it is a time of the clock.
+async fn position_of(moment: &Moment, client: &Client, connect: &ConnectArgs) -> Result<(FeedPosition, bool), Failure> {
     match moment {
-        Moment::Timestamp(timestamp) => Ok((*timestamp).into()),
-        Moment::Snapshot(text) if text.parse::<FeedPosition>().is_ok() => Ok(text.parse::<FeedPosition>()?),
+        Moment::Timestamp(timestamp) => Ok(((*timestamp).into(), false)),
+        Moment::Snapshot(text) if text.parse::<FeedPosition>().is_ok() => Ok((text.parse::<FeedPosition>()?, false)),
         _ => {
-            let timestamp = moment.version(client, connect).await?;
-            Ok(FeedPosition::in_history(client.lineage().await?.current(), timestamp))
+            let (timestamp, is_time) = moment.resolve(client, connect).await?;
+            Ok((FeedPosition::in_history(client.lineage().await?.current(), timestamp), is_time))
         }
     }
 }

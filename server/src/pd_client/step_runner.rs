@@ -62,12 +62,16 @@ impl<E: Engine> StepRunner<'_, E> {
     /// Returns true if the step was executed.
     async fn execute(&self, step: RegionHeartbeatResponse) -> bool {
         let (region, change) = (step.region_id, describe(&step));
+        // A support bundle keeps numbers, but not those within a text.
+        let leader = step.transfer_leader.as_ref().and_then(|it| it.peer);
+        let target = step.change_peer.as_ref().and_then(|it| it.peer).or(leader).map_or(0, |peer| peer.store_id);
         let executed = self.machine.execute(self.admin, step).await;
         match &executed {
-            Ok(true) => info!(self.log, "operator step executed"; "region" => region, "change" => change),
+            Ok(true) => info!(self.log, "operator step executed";
+                              "region" => region, "change" => change, "target_store" => target),
             Ok(false) => info!(self.log, "ignored an operator step of an unknown kind"; "region" => region),
             Err(why) => info!(self.log, "operator step rejected; placement will reschedule";
-                              "region" => region, "change" => change, "why" => %why),
+                              "region" => region, "change" => change, "target_store" => target, "why" => %why),
         }
         matches!(executed, Ok(true))
     }

@@ -5,14 +5,13 @@ use std::io;
 use std::sync::LazyLock;
 
 use nokv_proto::errors;
+use nokv_proto::nokvpb::Job;
 
-/// Parts of the messages of NoKV and its libraries, separated by commas. Each has several words, unlike most keys.
+/// Parts of NoKV's messages, separated by commas. Each has several words, unlike most keys.
 const PHRASES: &str = "\
     cannot connect, cannot listen, connection lost, connection stalled, connection was closed, did not respond, \
-    dns error, failed to lookup address information, no address is known, no response, timed out, transport error, \
-    Name or service not known, Temporary failure in name resolution, \
-    authentication failed, invalid peer certificate, invalid token, not a node certificate, permission denied, \
-    received fatal alert, \
+    no address is known, no response, timed out, \
+    authentication failed, invalid token, not a node certificate, permission denied, \
     belongs to cluster, catching up, cluster mismatch, has --cluster-name, has --join, has --no-placement, \
     has no quorum, is a node of cluster, is shutting down, is starting, no listed node has a cluster, \
     no longer a member, no placement leader, placement is unavailable, store id mismatch, waiting to join, \
@@ -23,6 +22,16 @@ const PHRASES: &str = "\
     write conflict, \
     backup file, cannot open, checksum does not match, checksum mismatch, could not access, engine: corrupt, \
     in the backup location, in use by another process, is corrupt, is damaged, is encrypted, newer version";
+/// The same of libraries.
+const OF_LIBRARIES: &str = "\
+    dns error, failed to lookup address information, Name or service not known, Temporary failure in name resolution, \
+    transport error, invalid peer certificate, received fatal alert";
+/// The outcomes of requests, the kinds of expiry, and the steps of operators and of placement's members.
+const LABELS: &str = "\
+    ok, key_error, region_error, refused, given_up, redis, buckets, indexes, \
+    transfer leader, merge into region, split, add learner, promote to voter, remove peer, AddLearner, Change";
+/// No kind or state of a job has a higher number.
+const JOB_VARIANT_MAX: i32 = 63;
 /// Error codes of S3.
 const OF_S3: [&str; 5] =
     ["AccessDenied", "ExpiredToken", "InvalidAccessKeyId", "NoSuchBucket", "SignatureDoesNotMatch"];
@@ -35,13 +44,24 @@ pub(crate) fn redacted_cause(text: &str) -> String {
     code + &known_parts(&errors::plain(text)).join(" ")
 }
 
+/// The known label with which `text` begins, or `?`.
+pub(super) fn known_label(text: &str) -> &'static str {
+    static OF_JOBS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let jobs = (0..=JOB_VARIANT_MAX).map(|number| Job { kind: number, state: number, ..Job::default() });
+        jobs.flat_map(|job| [job.kind_name(), job.state_name()]).collect()
+    });
+    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':', '(']);
+    let mut known = LABELS.split(", ").chain(OF_JOBS.iter().map(String::as_str));
+    known.find(|label| text.strip_prefix(*label).is_some_and(is_end)).unwrap_or("?")
+}
+
 /// The lifetime of the result guarantees that it has nothing of `text`.
 fn known_parts(text: &str) -> Vec<&'static str> {
     static OF_SYSTEM: LazyLock<Vec<String>> =
         LazyLock::new(|| (1..=ERRNO_MAX).map(|number| io::Error::from_raw_os_error(number).to_string()).collect());
     // RocksDB leaves out the number.
     let of_system = OF_SYSTEM.iter().flat_map(|it| [Some(it.as_str()), it.split(" (").next()]).flatten();
-    let known = PHRASES.split(", ").chain(OF_S3).chain(of_system);
+    let known = PHRASES.split(", ").chain(OF_LIBRARIES.split(", ")).chain(OF_S3).chain(of_system);
     let mut found = Vec::from_iter(known.filter_map(|phrase| Some((text.find(phrase)?, phrase))));
     found.sort_by_key(|(start, phrase)| (*start, std::cmp::Reverse(phrase.len())));
     let unknown = |gap: &str| (!gap.trim_matches([' ', ':']).is_empty()).then_some("?");
@@ -59,7 +79,36 @@ fn known_parts(text: &str) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+
+    /// Adds the code under `path`, without tests, comments and this file.
+    fn read_code(path: &Path, code: &mut String) {
+        let name = path.file_name().unwrap().to_string_lossy();
+        if name.contains("test") || name == "examples" || path.ends_with("diagnostics/cause.rs") {
+            return;
+        }
+        if path.is_dir() {
+            path.read_dir().unwrap().for_each(|entry| read_code(&entry.unwrap().path(), code));
+        } else if name.ends_with(".rs") {
+            let text = std::fs::read_to_string(path).unwrap();
+            let lines = text.lines().take_while(|line| *line != "mod tests {").map(str::trim_start);
+            code.extend(lines.filter(|line| !line.starts_with("//")).map(|line| line.trim_end_matches('\\')));
+        }
+    }
+
+    #[test]
+    fn every_phrase_is_still_in_the_code() {
+        let (root, mut code) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), String::new());
+        for folder in
+            "access client engine gateway nokv percolator placement proto raftstore server transport".split(' ')
+        {
+            read_code(&root.join(folder), &mut code);
+        }
+        let all = PHRASES.split(", ").chain(LABELS.split(", ")).chain(["a planted phrase"]);
+        assert_eq!(Vec::from_iter(all.filter(|phrase| !code.contains(*phrase))), ["a planted phrase"]);
+    }
 
     #[test]
     fn causes_stay() {

@@ -13,6 +13,7 @@ use slog::{Drain, KV as _, Key, Level, Logger, Never, OwnedKVList, Record, Seria
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::cause::known_label;
 use super::redacted_cause;
 
 const RECORDS_MAX: usize = 2_000;
@@ -113,12 +114,11 @@ impl Serializer for Line {
         // A key may look like an id or an address, so the field's name must say that it is one.
         let (text, field) = (value.to_string(), name.to_string());
         let is_id = ["store", "region", "peer", "leader"].contains(&field.trim_end_matches("_id"));
-        let shown = match field.as_str() {
+        let shown: &str = match field.as_str() {
             _ if is_id && (text.parse::<u64>().is_ok() || text == "placement") => &text,
             "address" | "version" | "location" | "workdir" | "call" | "user" => &text,
             "why" | "error" | "err" | "reason" | "cause" | "waits_for" => &redacted_cause(&text),
-            // Names of variants, and ids.
-            "outcome" | "state" | "kind" | "step" | "change" => &text,
+            "outcome" | "state" | "kind" | "step" | "change" => known_label(&text),
             _ => "?",
         };
         self.add(name, &text, shown)
@@ -146,6 +146,18 @@ mod tests {
         assert_eq!(whole[1..], [format!("INFO split at {key}")]);
         assert_eq!(redacted[0], "WARN failed, count: 3, store: 7, key: ?, error: ? is locked");
         assert!(redacted.len() == 2 && !redacted[1].contains(key), "{redacted:?}");
+    }
+
+    #[test]
+    fn of_a_label_only_a_constant_is_sent() {
+        let (log, recent) = RecentLog::tee(Logger::root(slog::Discard, o!()));
+        info!(log, "m"; "outcome" => "ann", "state" => "4711", "kind" => "okay", "change" => "split: at ann");
+        info!(log, "m"; "outcome" => "ok", "state" => "running", "kind" => "index-build", "step" => "Change(ann)");
+        let expected = [
+            "INFO m, change: split, kind: ?, state: ?, outcome: ?",
+            "INFO m, step: Change, kind: index-build, state: running, outcome: ok",
+        ];
+        assert_eq!(lines(&recent, false), expected);
     }
 
     #[test]

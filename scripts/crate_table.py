@@ -52,12 +52,15 @@ EDGES = {"rocksdb", "librocksdb-sys", "tonic", "tokio", "hyper", "h2", "axum"}
 BUILDS_WITHOUT = {"access": EDGES, "percolator": EDGES, "raftstore": EDGES, "coprocessor": EDGES,
                   "server": {"rocksdb", "librocksdb-sys", "clap", "object_store"}, "sim": {"object_store"},
                   "embedded": {"tonic", "tokio", "raft", "prost"}}
+# The folders of crates that use `proto` without its feature `grpc`.
+WITHOUT_GRPC = ["access", "placement", "raftstore", "server/backup", "topology"]
 
 
 def main(root):
     breaches = workspace_breaches(root) + documented_table_breaches(root)
     for crate, unwanted in BUILDS_WITHOUT.items():
         breaches += tree_breaches(root, crate, unwanted)
+    breaches += feature_breaches(root)
     for breach in breaches:
         print(f"crate table: {breach}")
     return 1 if breaches else 0
@@ -87,6 +90,15 @@ def tree_breaches(root, crate, unwanted):
     built = {line.split()[0] for line in tree.splitlines() if line.strip()}
     return [f"{crate} must build without {library}: cargo tree -p nokv-{crate} -e normal -i {library}"
             for library in sorted(built & unwanted)]
+
+
+def feature_breaches(root: Path) -> list[str]:
+    """Uses of modules of `proto` that compile only because another crate of the workspace enables `grpc`."""
+    declared = r'cfg\(feature = "grpc"\)\]\n(?:#.*\n)*(?:pub mod |package!\()(\w+)'
+    gated = "|".join(re.findall(declared, (root / "proto/src/lib.rs").read_text()))
+    return [f"{file.relative_to(root)} uses nokv_proto::{module}, which needs the feature `grpc`"
+            for folder in WITHOUT_GRPC for file in sorted((root / folder).rglob("*.rs"))
+            for module in re.findall(rf"nokv_proto::(?:\{{[^;]*)?\b({gated})\b", file.read_text())]
 
 
 def documented_table_breaches(root):

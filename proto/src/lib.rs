@@ -89,7 +89,6 @@
 #[cfg(feature = "grpc")]
 pub mod codec;
 pub mod errors;
-#[cfg(feature = "grpc")]
 #[doc(hidden)]
 pub mod history;
 #[cfg(feature = "grpc")]
@@ -130,8 +129,7 @@ package!(tikvpb, "TiKV's service, and frames of many messages.");
 package!(tinykvpb, "TinyKV's service, and its messages where they differ from TiKV's.");
 #[cfg(feature = "grpc")]
 package!(pb, "The services of NoKV's client in Go, with messages of their own; they need the feature `grpc`.");
-#[cfg(feature = "grpc")]
-package!(nokvpb, "NoKV's own services, between nodes and for operators; they need the feature `grpc`.");
+package!(nokvpb, "NoKV's own services, between nodes and for operators, and their messages.");
 #[cfg(feature = "grpc")]
 package!(schedulerpb, "Placement under TinyKV's name, with placement's messages; it needs the feature `grpc`.");
 

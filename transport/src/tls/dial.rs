@@ -8,8 +8,9 @@ use rustls::pki_types::ServerName;
 use rustls::{Error, InvalidMessage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::{TlsConnector, TlsStream};
+use tokio_rustls::TlsConnector;
 
+use super::handshake_threads;
 use super::identity::{HANDSHAKE_MAX, Tls};
 use super::stream::Stream;
 
@@ -86,8 +87,7 @@ impl Tls {
         };
         let connector = TlsConnector::from(config.clone());
         drop(loaded);
-        let name = server_name(address)?;
-        let stream = self.known(connect(connector, stream, name.clone()).await?, Some(name), (None, None));
+        let stream = connect(self.clone(), connector, stream, server_name(address)?).await?;
         #[cfg(feature = "grpc")]
         if protocol == Protocol::Raft && (!Self::is_raft(&stream) || !stream.peer().is_some_and(|peer| peer.is_node()))
         {
@@ -114,14 +114,19 @@ pub(crate) fn is_bad_certificate(error: &io::Error) -> bool {
 }
 
 async fn connect(
+    tls: Tls,
     connector: TlsConnector,
     stream: TcpStream,
     name: ServerName<'static>,
-) -> io::Result<TlsStream<TcpStream>> {
-    let shaken = timeout(HANDSHAKE_MAX, connector.connect(name, stream)).await;
+) -> io::Result<Stream> {
+    let handshake = handshake_threads::run(async move {
+        let stream = connector.connect(name.clone(), stream).await?;
+        Ok(tls.known(stream.into(), Some(name), (None, None)))
+    });
+    let shaken = timeout(HANDSHAKE_MAX, handshake).await;
     let shaken =
         shaken.map_err(|_| io::Error::other("TLS handshake timed out after 5 s; does that port speak TLS?"))?;
-    shaken.map(Into::into).map_err(|error| {
+    shaken.map_err(|error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         match cause {
             Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => io::Error::other(SpeaksNoTls),

@@ -14,14 +14,16 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::failures::Failures;
 use super::files::{CertFiles, TlsError};
+use super::handshake_threads;
 use super::load::{Loaded, PROXIED, load};
 use super::open_connections::OpenConnections;
 use super::peer::{Peer, PeerName, Shown};
@@ -378,23 +380,30 @@ impl Tls {
         };
         let from = stream.peer_addr()?.ip();
         self.check_source(from)?;
-        let handshake = async {
-            let _one_of_few = self.shared.handshakes.acquire().await.map_err(io::Error::other)?;
-            // Many may have come at once.
-            self.check_source(from)?;
-            TlsAcceptor::from(config).accept(stream).into_fallible().await.map_err(|(error, stream)| {
-                if let Ok(permit) = self.shared.lingering.clone().try_acquire_owned() {
-                    tokio::spawn(timeout(HANDSHAKE_MAX, linger(stream, permit)));
+        let (tls, caller) = (self.clone(), Handle::current());
+        let handshake = handshake_threads::run(async move {
+            let _one_of_few = tls.shared.handshakes.acquire().await.map_err(io::Error::other)?;
+            // Many may have come at once, and this one may have given up while it waited.
+            tls.check_source(from)?;
+            if stream.ready(Interest::READABLE).await?.is_read_closed() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+                Ok(stream) => Ok(tls.known(stream.into(), None, (Some(port), loaded.own.clone()))),
+                Err((error, stream)) => {
+                    if let Ok(permit) = tls.shared.lingering.clone().try_acquire_owned() {
+                        caller.spawn(async move { timeout(HANDSHAKE_MAX, linger(stream, permit)).await });
+                    }
+                    Err(error)
                 }
-                error
-            })
-        };
+            }
+        });
         let shaken = timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let is_failure = |error: &io::Error| !is_lost(error) && !error.get_ref().is_some_and(|it| it.is::<HeldOff>());
         if shaken.as_ref().is_err_and(is_failure) {
             self.shared.failures.add(from);
         }
-        Ok(self.known(shaken?.into(), None, (Some(port), loaded.own.clone())))
+        shaken
     }
 
     /// Whether an accepted connection is one for raft messages, by the protocol that was agreed.

@@ -13,6 +13,7 @@
 //! | `dial.rs` | connections to others: [`dial`] |
 //! | `failures.rs` | who has failed too often to say who it is, by address: [`Failures`] |
 //! | `files.rs` | where certificates lie, and what is wrong with them, in words that name the file |
+//! | `handshake_threads.rs` | the threads on which handshakes run |
 //! | `load.rs` | configurations of both ends, from the files |
 //! | `identity.rs` | [`Tls`]: the current configurations, accepting, reloading |
 //! | `open_connections.rs` | how many connections there are, and the end of those that are not valid any more |
@@ -36,6 +37,7 @@ mod allowed_clients;
 mod dial;
 mod failures;
 mod files;
+mod handshake_threads;
 mod identity;
 mod load;
 mod open_connections;

@@ -17,6 +17,8 @@ mod grpc_links;
 mod grpc_receive;
 #[cfg(feature = "grpc")]
 mod grpc_rig;
+#[cfg(feature = "grpc")]
+mod handshakes;
 mod memory_faults;
 mod memory_rig;
 #[cfg(feature = "grpc")]

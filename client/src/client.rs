@@ -178,6 +178,7 @@ impl Client {
         options.fault().map_or(Ok(()), Err)?;
         let oracle = NetworkOracle::new(tso_url)?.with_tls(options.identity());
         let link = PlacementLink::new(topology.stores().map(|(_, at)| at.to_owned())).with_tls(options.identity());
+        let link = link.with_cluster_name(topology.cluster_name.as_deref());
         let rpc = over_network(&options, link.cluster());
         let directory = link.guard(Listed::AllStores, AskingDirectory::new(rpc.clone(), topology));
         Ok(Client::new(rpc, Arc::new(oracle), directory, options))

@@ -16,6 +16,7 @@ use crate::error::{InvalidInput, Result};
 pub struct Topology {
     pub(crate) stores: BTreeMap<u64, String>,
     regions: BTreeMap<Bytes, Located>,
+    pub(crate) cluster_name: Option<String>,
 }
 
 impl Topology {
@@ -69,6 +70,12 @@ impl Topology {
         let regions =
             file.regions.iter().map(|region| Located { region: region.to_metapb(), leader: region.leader_peer() });
         Topology::new(stores, regions)
+    }
+
+    /// Has [`crate::Client::connect`] use only a cluster whose nodes have this `--cluster-name`.
+    #[must_use]
+    pub fn with_cluster_name(self, name: impl Into<String>) -> Self {
+        Self { cluster_name: Some(name.into()), ..self }
     }
 
     /// A key as the config writes it: plain text, `hex:` and hexadecimal digits, or `-` or nothing for unbounded

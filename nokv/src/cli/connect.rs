@@ -106,7 +106,7 @@ impl ConnectArgs {
         let rpc = Arc::new(GrpcRpc::default().with_tls(tls.clone()).with_cluster(self.find.cluster.clone()));
         let scope: AddressScope = self.stores.scope.into();
         let directory = AskingDirectory::new(rpc.clone(), client_topology(&topology, scope)?);
-        let link = self.find.link_to(topology.stores.iter().map(|it| it.advertised(scope).to_owned()), tls);
+        let link = self.find.link_to_stores(&topology, scope, tls);
         Ok(Client::new(rpc, oracle, link.guard(Listed::AllStores, directory), options))
     }
 

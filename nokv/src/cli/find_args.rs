@@ -18,6 +18,7 @@ use tonic::{Code, Status};
 
 use super::exit::Failure;
 use crate::node::DEFAULT_LISTEN;
+use crate::node::formation::parse_name;
 use crate::tls_args::{TlsArgs, TlsChoice};
 
 /// Regions asked for at once; fewer where their bounds are so long that an answer cannot hold them.
@@ -41,10 +42,13 @@ pub(super) fn default_addr() -> Option<&'static str> {
 pub(super) struct FindArgs {
     #[command(flatten)]
     pub(super) nodes: NodesArgs,
+    /// Use only a cluster whose nodes were started with this --cluster-name
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    cluster_name: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
     /// The cluster that has answered first. The whole command stays with it.
-    #[arg(skip)]
+    #[arg(skip = ClusterChoice::of_command())]
     pub(super) cluster: ClusterChoice,
 }
 
@@ -64,15 +68,17 @@ pub(super) struct NodesArgs {
 
 impl FindArgs {
     /// The topology: what the cluster says now, or the file's where there is no placement that could say it.
-    pub(super) async fn load(&self, patience: Duration) -> Result<Topology, Failure> {
+    pub(super) async fn load(&self, scope: AddressScope, patience: Duration) -> Result<Topology, Failure> {
         let tls = self.tls()?;
         let Some(file) = &self.nodes.config else {
             return topology_of(&self.link_to(self.nodes.addr.iter().cloned(), tls), patience).await;
         };
         let topology = Topology::load(file)?;
-        let link = self.link_to(topology.stores.iter().map(|store| store.addr.clone()), tls);
-        link.identify(QUESTION_MAX.min(patience)).await.map_err(|status| Failure::refused(status.message()))?;
-        let known = timeout(QUESTION_MAX.min(patience), async {
+        let (link, began) = (self.link_to_stores(&topology, scope, tls), Instant::now());
+        if !any_store_answers(&link, patience).await? {
+            return Ok(topology);
+        }
+        let known = timeout(QUESTION_MAX.min(patience.saturating_sub(began.elapsed())), async {
             // Nodes of a static cluster say at once that there is none.
             link.leader().await?;
             ask(&link).await
@@ -90,24 +96,43 @@ impl FindArgs {
             return Ok(self.link_to(self.nodes.addr.iter().cloned(), tls));
         };
         let topology = Topology::load(file)?;
-        let addresses = topology.stores.iter().map(|store| store.advertised(scope).to_owned());
-        Ok(self.link_to(addresses, tls))
+        Ok(self.link_to_stores(&topology, scope, tls))
     }
 
-    pub(super) fn link_to(&self, addresses: impl Iterator<Item = String>, tls: Option<Tls>) -> PlacementLink {
-        PlacementLink::new(addresses).with_tls(tls).with_cluster(self.cluster.clone())
+    pub(super) fn link_to_stores(&self, topology: &Topology, scope: AddressScope, tls: Option<Tls>) -> PlacementLink {
+        let addresses = |scope| topology.stores.iter().map(move |store| store.advertised(scope).to_owned());
+        self.cluster.set_topology(addresses(AddressScope::Host).chain(addresses(AddressScope::Docker)));
+        self.link_to(addresses(scope), tls)
+    }
+
+    /// Chooses the cluster for a command that calls the nodes of `link` without placement, if the flags say more of it
+    /// than addresses.
+    pub(super) async fn identify(&self, link: &PlacementLink, patience: Duration) -> Result<(), Failure> {
+        if self.cluster_name.is_some() || self.nodes.config.is_some() {
+            any_store_answers(link, patience).await?;
+        }
+        Ok(())
+    }
+
+    fn link_to(&self, addresses: impl Iterator<Item = String>, tls: Option<Tls>) -> PlacementLink {
+        let link = PlacementLink::new(addresses).with_tls(tls).with_cluster(self.cluster.clone());
+        link.with_cluster_name(self.cluster_name.as_deref())
     }
 
     /// The same for a gateway, and what its ports are opened with.
     pub(super) fn for_gateway(self, choice: Option<TlsChoice>) -> Result<(Self, Option<Tls>), Failure> {
         let ports = self.tls.ports(choice).map_err(Failure::usage)?;
-        Ok((Self { tls: self.tls.for_gateway(), ..self }, ports))
+        Ok((Self { tls: self.tls.for_gateway(), cluster: ClusterChoice::of_server(), ..self }, ports))
     }
 
     /// Identity towards the cluster, if the flags name one.
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
         self.tls.load().map_err(Failure::usage)
     }
+}
+
+async fn any_store_answers(link: &PlacementLink, patience: Duration) -> Result<bool, Failure> {
+    link.identify(QUESTION_MAX.min(patience)).await.map_err(|status| Failure::refused(status.message()))
 }
 
 /// What a cluster says of its stores and regions.

@@ -33,10 +33,6 @@ pub(super) struct GatewayArgs {
     /// require if there is such a certificate, else off]
     #[arg(long, value_enum, value_name = "MODE")]
     tls: Option<TlsChoice>,
-    /// Serve only the cluster whose nodes have this --cluster-name, and wait until one of them answers
-    #[arg(long, value_name = "NAME", conflicts_with = "config", help_heading = "Identity and addresses",
-          value_parser = crate::node::formation::parse_name)]
-    cluster_name: Option<String>,
     /// Number of threads that serve connections [default: NOKV_CORES, else one per core]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
@@ -60,7 +56,6 @@ pub(super) fn run(args: &GatewayArgs) -> Result<Answer, Failure> {
         let mut connect = args.connect.clone();
         let tls;
         (connect.find, tls) = connect.find.for_gateway(args.tls)?;
-        connect.find.cluster.wait_until_certain(args.cluster_name.clone());
         let client = connect.client(Timestamps::Needed)?;
         serve(&args.protocols, client, (tls, logger), stop).await
     });

@@ -37,6 +37,9 @@ pub(super) struct TsoArgs {
     /// Nodes of a cluster that has placement; its timestamps are served, and nothing is stored locally
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["workdir", "recover_bound_ms"])]
     addr: Vec<String>,
+    /// Use only a cluster whose nodes were started with this --cluster-name
+    #[arg(long, value_name = "NAME", conflicts_with = "workdir", value_parser = crate::node::formation::parse_name)]
+    cluster_name: Option<String>,
     /// Time above which to resume after the stored bound was damaged, in milliseconds since 1970. Must be later than
     /// every timestamp ever allocated
     #[arg(long, value_name = "UNIX_MS")]
@@ -52,7 +55,7 @@ pub(super) struct TsoArgs {
 pub(super) fn run(args: TsoArgs) -> Result<Answer, Failure> {
     let listen = listen_address(&args)?;
     let tls = args.tls.load().map_err(Failure::usage)?;
-    let TsoArgs { workdir, recover_bound_ms, log, log_file, addr, .. } = args;
+    let TsoArgs { workdir, recover_bound_ms, log, log_file, addr, cluster_name, .. } = args;
     let (logger, log_guard) = log.start_with(&log_file).map_err(Failure::error)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(format!("cannot start threads: {error}")))?;
@@ -65,7 +68,10 @@ pub(super) fn run(args: TsoArgs) -> Result<Answer, Failure> {
         tls.iter().for_each(|tls| drop(tokio::spawn(keep_current(tls.clone(), logger.clone()))));
         let served = match workdir {
             Some(workdir) => tso::serve(TsoOptions { listen, workdir, recover_bound_ms, tls }, logger, stop).await,
-            None => tso::forward(listen, PlacementLink::new(addr).with_tls(tls), logger, stop).await,
+            None => {
+                let link = PlacementLink::new(addr).with_tls(tls).with_cluster_name(cluster_name.as_deref());
+                tso::forward(listen, link, logger, stop).await
+            }
         };
         served.map_err(Failure::from)
     });

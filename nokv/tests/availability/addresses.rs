@@ -66,6 +66,30 @@ impl Named {
     }
 }
 
+/// Writes a topology whose only region is on the first store, and returns its path.
+fn topology_file(folder: &TempDir, addresses: &[&str]) -> String {
+    let stores = addresses.iter().zip(1_u64..).map(|(at, id)| serde_json::json!({ "store_id": id, "addr": at }));
+    let topology = serde_json::json!({
+        "stores": Vec::from_iter(stores),
+        "regions": [{
+            "id": 1, "start_key": "-", "end_key": "-", "epoch": { "version": 1, "conf_version": 1 },
+            "peers": [{ "store_id": 1, "peer_id": 1 }],
+        }],
+    });
+    let file = folder.path().join("topology.json");
+    std::fs::write(&file, topology.to_string()).unwrap();
+    file.to_str().unwrap().to_owned()
+}
+
+/// Runs a command that must fail, until it has had the time to find the `reason`.
+fn is_refused(line: &str, reason: &str) {
+    until(line, || {
+        let (code, out, said) = run(&Vec::from_iter(line.split(' ').chain(["--timeout", "1"])));
+        assert_ne!(code, 2, "{line}: {said}");
+        if code == 1 && said.contains(reason) { Ok(()) } else { Err(out + &said) }
+    });
+}
+
 /// A client's own raw key, and the values that it may have.
 struct Register {
     client: Client,
@@ -152,15 +176,7 @@ fn a_gateway_is_ready_only_while_its_own_cluster_answers() {
 #[test]
 fn a_gateway_with_a_topology_file_and_a_timestamp_server_stay_with_their_cluster() {
     let (ours, stranger, folder) = (Named::owned_by("ours"), Named::owned_by("theirs"), TempDir::new().unwrap());
-    let topology = serde_json::json!({
-        "stores": [{ "store_id": 1, "addr": ours.name.address }],
-        "regions": [{
-            "id": 1, "start_key": "-", "end_key": "-", "epoch": { "version": 1, "conf_version": 1 },
-            "peers": [{ "store_id": 1, "peer_id": 1 }],
-        }],
-    });
-    let (file, url) = (folder.path().join("topology.json"), format!("http://{}", ours.node.address));
-    std::fs::write(&file, topology.to_string()).unwrap();
+    let (file, url) = (topology_file(&folder, &[&ours.name.address]), format!("http://{}", ours.node.address));
     let mut command = nokv(&["gateway", "--http", &reserved_address(), "--tso", &url, "--timeout", "1", "--config"]);
     let (gateway, tso) = (Gateway::spawn(command.arg(file)), Tso::serving(&["--addr", &ours.name.address]));
     let has_timestamp = || tso.try_get("GET", "/tso").is_some_and(|(status, _)| status == 200);
@@ -191,21 +207,56 @@ async fn clients_of_a_topology_stay_with_the_cluster_of_most_stores() {
     for client in &clients {
         client.with_deadline(SHORT).get("owner").await.unwrap_err();
     }
-    let topology = serde_json::json!({
-        "stores": Vec::from_iter(stores.iter().map(|(id, at)| serde_json::json!({ "store_id": id, "addr": at }))),
-        "regions": [{
-            "id": 1, "start_key": "-", "end_key": "-", "epoch": { "version": 1, "conf_version": 1 },
-            "peers": [{ "store_id": 1, "peer_id": 1 }],
-        }],
-    });
-    let file = folder.path().join("topology.json");
-    std::fs::write(&file, topology.to_string()).unwrap();
-    let get = || run(&["get", "owner", "--config", file.to_str().unwrap(), "--tso", &url, "--timeout", "2"]).1;
+    let file = topology_file(&folder, &[&ours.name.address, &second.name.address, &third.address]);
+    let get = || run(&["get", "owner", "--config", &file, "--tso", &url, "--timeout", "2"]).1;
     assert_eq!(get(), "");
     ours.regain_name();
     until("the command reads", || get() == "ours\n");
     for client in &clients {
         assert_eq!(client.with_deadline(PATIENCE).get("owner").await.unwrap().unwrap(), "ours");
+    }
+}
+
+#[test]
+fn a_lone_store_must_know_the_others_unless_its_port_is_forwarded() {
+    let (lone, folder, down) = (Named::owned_by("theirs"), TempDir::new().unwrap(), [Proxy::new(), Proxy::new()]);
+    let addresses = [&lone.name, &down[0], &down[1]].map(|it| it.address.as_str());
+    for stores in [2, 3] {
+        let file = topology_file(&folder, &addresses[..stores]);
+        for command in ["put a 1 --raw", "regions", "snapshot list"] {
+            is_refused(&format!("{command} --config {file}"), "may belong to another cluster");
+        }
+    }
+    assert_eq!(lone.node.run(&["get", "a", "--raw"]).1, "");
+    // It does not advertise this address.
+    let file = topology_file(&folder, &[&lone.node.address, addresses[1], addresses[2]]);
+    let (code, _, said) = run(&["put", "a", "1", "--raw", "--config", &file, "--timeout", "60"]);
+    assert_eq!(code, 0, "{said}");
+}
+
+#[tokio::test]
+async fn clients_use_only_the_cluster_that_they_name() {
+    let (stranger, address, folder) = (Named::owned_by("theirs"), reserved_address(), TempDir::new().unwrap());
+    let (stores, name) = (format!("1={address}"), Proxy::new());
+    let flags = ["--addr", &address, "--store-id", "1", "--initial-cluster", &stores, "--cluster-name", "shop"];
+    let ours = Node::start(&folder.path().join("store"), &flags);
+    ours.does(&["put", "a", "ours", "--raw", "--timeout", "60"]);
+    name.forward_to(&stranger.node.address);
+    let file = topology_file(&folder, &[&name.address]);
+    let ways = [("--config", file.as_str()), ("--addr", name.address.as_str())];
+    for (flag, value) in ways {
+        for command in ["put a 1 --raw", "regions", "doctor"] {
+            is_refused(&format!("{command} {flag} {value} --cluster-name shop"), "the node's --cluster-name is");
+        }
+    }
+    let topology = Topology::new([(1, name.address.clone())], []).unwrap().with_cluster_name("shop");
+    let client = Client::connect(topology, &format!("http://{address}"), Options::default()).unwrap();
+    client.with_deadline(SHORT).raw_put("a", "1").await.unwrap_err();
+    assert_eq!(stranger.node.client().raw_get("a").await.unwrap(), None);
+    name.forward_to(&address);
+    assert_eq!(client.with_deadline(PATIENCE).raw_get("a").await.unwrap().unwrap(), "ours");
+    for (flag, value) in ways {
+        assert_eq!(run(&["get", "a", "--raw", flag, value, "--cluster-name", "shop", "--timeout", "60"]).1, "ours\n");
     }
 }
 

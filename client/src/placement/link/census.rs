@@ -1,5 +1,6 @@
 //! The cluster of a client that has a list of stores, and does not search for placement: the one that most of them
 //! report. Stores of TinyKV and of release 0.3 report none, and static stores only some time after their first start.
+//! If the client names its cluster, only the stores with that name count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -13,7 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
 
-use super::choice::{GRACE, can_be_stale};
+use super::choice::{GRACE, Witnesses};
+use super::members::compare_names;
 use super::{PlacementLink, REFRESH};
 use crate::routing::directory::{DirectoryError, Located, RegionDirectory};
 
@@ -42,22 +44,25 @@ enum Found {
     Final,
     /// The stores may be used, and may report a cluster later.
     NoIdYet,
-    /// No store was reached, for this reason. Whoever answers first may be a stranger.
+    /// No usable store was reached, for this reason. Whoever answers first may be a stranger.
     Nobody(String),
 }
 
 impl PlacementLink {
-    /// Asks the stores of a topology once, and chooses their cluster if it can.
+    /// Asks the stores of a topology once, and chooses their cluster if it can. False if none has answered.
     ///
     /// # Errors
-    /// The stores that answer may belong to another cluster, and must not be used.
+    /// The stores that answer may belong to another cluster, and must not be used; or the named cluster is not found.
     #[doc(hidden)]
-    pub async fn identify(&self, patience: Duration) -> Result<(), Status> {
-        self.ask_stores(Listed::AllStores, patience).await.map(drop)
+    pub async fn identify(&self, patience: Duration) -> Result<bool, Status> {
+        match self.ask_stores(Listed::AllStores, patience).await? {
+            Found::Nobody(why) if self.cluster().name().is_some() => Err(Status::unavailable(why)),
+            found => Ok(!matches!(found, Found::Nobody(_))),
+        }
     }
 
     async fn ask_stores(&self, listed: Listed, patience: Duration) -> Result<Found, Status> {
-        let addresses = self.addresses();
+        let (addresses, cluster) = (self.addresses(), self.cluster());
         if self.cluster_id() != 0 || addresses.is_empty() {
             return Ok(Found::Final);
         }
@@ -67,18 +72,23 @@ impl PlacementLink {
         }
         let (mut answers, mut deadline) = (Answers::new(), Instant::now() + patience);
         let mut unanswered = Found::Nobody("no store responds".to_owned());
+        let mut ignored = None;
         while let Ok(Some((address, answer))) = timeout_at(deadline, asked.next()).await {
             match answer {
                 Ok(node) => {
+                    if let Some(Err(status)) = cluster.name().map(|name| check_named(node.as_ref(), name)) {
+                        ignored = Some(Found::Nobody(format!("{address}: {}", status.message())));
+                        continue;
+                    }
                     let id = id_of(&node);
                     answers.insert(address, node);
                     if id != 0 && 2 * answers.values().filter(|it| id_of(it) == id).count() > addresses.len() {
-                        self.cluster().settle(id);
+                        cluster.settle(id);
                         return Ok(Found::Final);
                     }
                 }
                 // The request itself will report the rejection.
-                Err(status) if Self::is_refused(&status) => unanswered = Found::NoIdYet,
+                Err(status) if Self::is_refused(&status) && cluster.name().is_none() => unanswered = Found::NoIdYet,
                 Err(status) => {
                     if let Found::Nobody(why) = &mut unanswered {
                         *why = format!("{address}: cannot connect: {}", Self::reason(&status));
@@ -88,7 +98,11 @@ impl PlacementLink {
             }
             deadline = deadline.min(Instant::now() + GRACE);
         }
-        if answers.is_empty() { Ok(unanswered) } else { self.without_majority(listed, &addresses, &answers) }
+        if answers.is_empty() {
+            Ok(ignored.unwrap_or(unanswered))
+        } else {
+            self.without_majority(listed, &addresses, &answers)
+        }
     }
 
     fn without_majority(
@@ -106,31 +120,37 @@ impl PlacementLink {
         if let Some(&(at, other)) = members.iter().find(|(_, other)| other.cluster_id != node.cluster_id) {
             return Err(self.cluster().mismatch((address, node.cluster_id), (at, other.cluster_id)));
         }
-        // A node that has taken over one address does not know the others. Nor does one behind a forwarded port.
-        let knows_others = node.stores.iter().any(|it| it.as_str() != address && addresses.contains(it));
-        let is_vouched = knows_others || members.len() > 1 || !can_be_stale(address);
-        if is_vouched || listed == Listed::Seeds || addresses.len() <= 2 {
-            self.cluster().settle(node.cluster_id);
-            return Ok(Found::Final);
+        let witnesses: Witnesses<'_> =
+            members.iter().map(|(at, node)| (*at, node.stores.iter().cloned().collect())).collect();
+        if let Err(doubt) = self.cluster().check_minority(listed, addresses, &witnesses) {
+            // The first upgraded store of a cluster that is reached by aliases.
+            let may_be_first = answers.len() > members.len() && !node.stores.iter().any(|it| it == address);
+            return if may_be_first { Ok(Found::NoIdYet) } else { Err(doubt) };
         }
-        if answers.len() > members.len() {
-            return Ok(Found::NoIdYet);
-        }
-        Err(Status::unavailable(format!(
-            "most stores do not answer, and the node at {address} knows none of their addresses, so it may belong to \
-             another cluster; start the other stores, or correct the topology"
-        )))
+        self.cluster().settle(node.cluster_id);
+        Ok(Found::Final)
     }
 
     /// `directory`, whose lookups wait for the stores to answer. The client must share this link's cluster.
     #[doc(hidden)]
     pub fn guard(self, listed: Listed, directory: impl RegionDirectory) -> Arc<dyn RegionDirectory> {
-        Arc::new(Guarded { directory, link: self, listed, verdict: OnceLock::new() })
+        let cluster = self.cluster();
+        let takes_anyone = cluster.is_of_command() && cluster.name().is_none() && self.addresses().len() == 1;
+        Arc::new(Guarded { directory, link: self, listed, takes_anyone, verdict: OnceLock::new() })
     }
 }
 
 fn id_of(node: &Option<NodeDescription>) -> u64 {
     node.as_ref().map_or(0, |node| node.cluster_id)
+}
+
+/// Calls carry the id and not the name, so a store without an id could be replaced unnoticed.
+fn check_named(node: Option<&NodeDescription>, name: &str) -> Result<(), Status> {
+    compare_names(node.map_or("", |node| node.cluster_name.as_str()), name)?;
+    if node.is_some_and(|node| node.cluster_id == 0) {
+        return Err(Status::unavailable("the cluster has no id yet; start all of its stores"));
+    }
+    Ok(())
 }
 
 async fn describe(link: PlacementLink, address: String) -> (String, Result<Option<NodeDescription>, Status>) {
@@ -149,6 +169,9 @@ struct Guarded<D> {
     directory: D,
     link: PlacementLink,
     listed: Listed,
+    /// A command with one address and no name uses whoever is there. Other programs may outlive that node, so they
+    /// must have its cluster's id first.
+    takes_anyone: bool,
     /// With the time at which the stores were first asked.
     verdict: OnceLock<(watch::Receiver<Verdict>, Instant)>,
 }
@@ -168,8 +191,7 @@ impl<D: RegionDirectory> Guarded<D> {
     async fn pass(&self) -> Result<(), DirectoryError> {
         let (mut verdict, began) = self.verdict();
         drop(timeout_at(began + GRACE, verdict.wait_for(Option::is_some)).await);
-        // Whoever answers at the only address will be chosen, so waiting for it would exclude nobody.
-        if self.link.addresses().len() == 1 {
+        if self.takes_anyone {
             return Ok(());
         }
         verdict.borrow().clone().unwrap_or_else(|| Err(DirectoryError("the stores have not responded".to_owned())))
@@ -216,6 +238,7 @@ impl<D: RegionDirectory> RegionDirectory for Guarded<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ClusterChoice;
 
     /// The outcome and the chosen id. Only cluster 7 knows the listed stores; `None` is a store of TinyKV.
     fn judge(listed: Listed, ids: &[Option<u64>]) -> (Result<Found, Code>, u64) {
@@ -241,13 +264,32 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_lone_store_may_have_another_address_in_the_topology_file() {
+        let link = PlacementLink::new(["a:1", "b:1", "c:1"].map(str::to_owned));
+        let stores = vec!["docker-a:1".to_owned(), "docker-b:1".to_owned()];
+        let node = NodeDescription { cluster_id: 7, stores: stores.clone(), ..NodeDescription::default() };
+        let answers = Answers::from([("a:1".to_owned(), Some(node))]);
+        let found = || link.without_majority(Listed::AllStores, &link.addresses(), &answers).ok();
+        assert_eq!(found(), None);
+        link.cluster().set_topology(stores.into_iter());
+        assert_eq!(found(), Some(Found::Final));
+    }
+
     #[tokio::test]
-    async fn no_address_is_given_out_before_one_of_several_stores_has_answered() {
+    async fn only_a_command_with_one_store_and_no_name_gets_an_address_before_an_answer() {
         let mute = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        for (stores, is_given) in [(1, true), (2, false)] {
+        for (cluster, name, stores, is_given) in [
+            (ClusterChoice::of_command(), None, 1, true),
+            (ClusterChoice::of_command(), None, 2, false),
+            (ClusterChoice::of_command(), Some("shop"), 1, false),
+            (ClusterChoice::of_server(), None, 1, false),
+            (ClusterChoice::default(), None, 1, false),
+        ] {
             let addresses = Vec::from_iter(mute.iter().take(stores).map(|it| it.local_addr().unwrap().to_string()));
             let directory = crate::StaticDirectory::new(crate::Topology::new([(1, addresses[0].clone())], []).unwrap());
-            let guarded = PlacementLink::new(addresses).guard(Listed::AllStores, directory);
+            let link = PlacementLink::new(addresses).with_cluster(cluster).with_cluster_name(name);
+            let guarded = link.guard(Listed::AllStores, directory);
             let late = DirectoryError("the stores have not responded".to_owned()).to_string();
             assert_eq!(guarded.address(1).await.err().map(|it| it.to_string()), (!is_given).then_some(late));
         }

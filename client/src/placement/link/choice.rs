@@ -1,7 +1,7 @@
 //! Which cluster a link belongs to. The first search decides it for good, so that search hears all addresses, and
 //! chooses none if they disagree.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use super::members::{Answer, ask_one, most_telling, no_address};
-use super::{Expected, address_of};
+use super::{Expected, Listed, PlacementLink, address_of};
 
 /// How long after the first response the others are awaited.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
@@ -30,11 +30,47 @@ pub struct ClusterChoice(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     id: AtomicU64,
-    /// Set for a server, with the name that its cluster must have, if any.
-    server: OnceLock<Option<String>>,
+    /// The `--cluster-name` that its nodes must have.
+    name: OnceLock<String>,
+    /// The addresses in a topology file, of all scopes.
+    topology: OnceLock<BTreeSet<String>>,
+    program: Program,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Program {
+    #[default]
+    Application,
+    Command,
+    Server,
+}
+
+/// The nodes of one cluster that have answered, by address, each with the advertised addresses that it knows.
+pub(super) type Witnesses<'a> = BTreeMap<&'a str, BTreeSet<String>>;
+
+impl PlacementLink {
+    /// If a name is given, uses only a cluster whose nodes have that `--cluster-name`. Call it once, before the link is
+    /// used.
+    #[must_use]
+    pub fn with_cluster_name(self, name: Option<&str>) -> Self {
+        if let Some(name) = name {
+            self.cluster().0.name.get_or_init(|| name.to_owned());
+        }
+        self
+    }
 }
 
 impl ClusterChoice {
+    /// For a command, which does not wait for the only store of a topology to identify itself.
+    pub fn of_command() -> Self {
+        Self(Arc::new(Shared { program: Program::Command, ..Shared::default() }))
+    }
+
+    /// For a server, which starts unattended while names may be stale: a doubt makes it wait, and does not fail it.
+    pub fn of_server() -> Self {
+        Self(Arc::new(Shared { program: Program::Server, ..Shared::default() }))
+    }
+
     /// The id of the cluster; 0 until it is chosen.
     pub fn id(&self) -> u64 {
         self.0.id.load(Ordering::Relaxed)
@@ -45,10 +81,17 @@ impl ClusterChoice {
         Recipient { cluster_id: self.id(), store_id }
     }
 
-    /// For a server, which starts unattended while names may be stale: a doubt makes it wait, and does not fail it.
-    /// With a `name`, it ignores nodes that have another `--cluster-name`.
-    pub fn wait_until_certain(&self, name: Option<String>) {
-        self.0.server.get_or_init(|| name);
+    /// Says that the links have the stores of a topology file, which has these addresses in all of its scopes.
+    pub fn set_topology(&self, addresses: impl Iterator<Item = String>) {
+        self.0.topology.get_or_init(|| addresses.collect());
+    }
+
+    pub(super) fn has_topology(&self) -> bool {
+        self.0.topology.get().is_some()
+    }
+
+    pub(super) fn is_of_command(&self) -> bool {
+        self.0.program == Program::Command
     }
 
     pub(super) fn set(&self, id: u64) {
@@ -64,14 +107,14 @@ impl ClusterChoice {
     pub(super) fn mismatch(&self, (one, id): (&str, u64), (other, other_id): (&str, u64)) -> Status {
         let text =
             format!("the addresses belong to different clusters: {one} to cluster {id}, {other} to cluster {other_id}");
-        match self.0.server.get() {
-            Some(_) => Status::unavailable(text),
-            None => Status::failed_precondition(errors::tag(ErrorCode::ClusterMismatch, text)),
+        match self.0.program {
+            Program::Server => Status::unavailable(text),
+            _ => Status::failed_precondition(errors::tag(ErrorCode::ClusterMismatch, text)),
         }
     }
 
-    fn name(&self) -> Option<&str> {
-        self.0.server.get()?.as_deref()
+    pub(super) fn name(&self) -> Option<&str> {
+        self.0.name.get().map(String::as_str)
     }
 
     /// The members of the one cluster that answers at `addresses`.
@@ -104,22 +147,40 @@ impl ClusterChoice {
     }
 
     fn check(&self, addresses: &BTreeSet<String>, first: &Answer<'_>, others: &[Answer<'_>]) -> Result<(), Status> {
-        let is_server = self.0.server.get().is_some();
         if let Some(other) = others.iter().find(|it| it.cluster_id != first.cluster_id) {
             return Err(self.mismatch((first.address, first.cluster_id), (other.address, other.cluster_id)));
         }
-        // A name that its cluster does not know is an alias, or it is stale. Most of a list is not stale at once.
-        let is_vouched = |it: &Answer<'_>| !can_be_stale(it.address) || !addresses.is_disjoint(&listed(it));
-        let is_certain =
-            is_vouched(first) || others.iter().any(is_vouched) || 2 * (others.len() + 1) >= addresses.len();
-        if is_server && self.name().is_none() && !is_certain {
-            return Err(Status::unavailable(format!(
-                "most addresses do not answer, and cluster {} at {} does not advertise that name, which may be stale; \
-                 wait for the other nodes, or specify advertised addresses or --cluster-name",
-                first.cluster_id, first.address
-            )));
+        let witnesses = others.iter().chain([first]).map(|it| (it.address, listed(it))).collect();
+        self.check_minority(Listed::Seeds, addresses, &witnesses)
+    }
+
+    /// Refuses nodes that seem to have taken over some of `addresses`, while the others do not answer.
+    pub(super) fn check_minority(
+        &self,
+        list: Listed,
+        addresses: &BTreeSet<String>,
+        witnesses: &Witnesses<'_>,
+    ) -> Result<(), Status> {
+        let is_given = |it: &str| addresses.contains(it) || self.0.topology.get().is_some_and(|all| all.contains(it));
+        let knows_others = witnesses.values().flatten().any(|it| is_given(it) && !witnesses.contains_key(it.as_str()));
+        if self.name().is_some() || knows_others || 2 * witnesses.len() > addresses.len() {
+            return Ok(());
         }
-        Ok(())
+        let is_doubtful = witnesses.iter().all(|(address, known)| {
+            let is_advertised = known.contains(*address);
+            // A name that its cluster does not know is an alias, or it is stale. Most of a list is not stale at once.
+            let may_be_stale = !is_advertised && can_be_stale(address) && 2 * witnesses.len() < addresses.len();
+            match list {
+                // Only behind a forwarded port does a store know the others by different addresses.
+                Listed::AllStores => is_advertised || (may_be_stale && witnesses.len() == 1),
+                Listed::Seeds => may_be_stale && self.0.program == Program::Server,
+            }
+        });
+        let Some(address) = witnesses.keys().next().filter(|_| is_doubtful) else { return Ok(()) };
+        Err(Status::unavailable(format!(
+            "the node at {address} knows none of the other addresses, so it may belong to another cluster; start the \
+             other nodes, or specify their advertised addresses or --cluster-name"
+        )))
     }
 }
 
@@ -127,7 +188,7 @@ fn listed(answer: &Answer<'_>) -> BTreeSet<String> {
     answer.members.members.iter().filter_map(address_of).collect()
 }
 
-pub(super) fn can_be_stale(address: &str) -> bool {
+fn can_be_stale(address: &str) -> bool {
     address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }
 
@@ -140,10 +201,7 @@ mod tests {
 
     /// Cluster 7 advertises `a:1`, and cluster 8 `x:1`.
     fn check(is_server: bool, given: &str, answers: &[(&str, u64)]) -> Result<(), Code> {
-        let choice = ClusterChoice::default();
-        if is_server {
-            choice.wait_until_certain(None);
-        }
+        let choice = if is_server { ClusterChoice::of_server() } else { ClusterChoice::default() };
         let mut answers = answers.iter().map(|&(address, cluster_id)| {
             let client_urls = vec![if cluster_id == 7 { "http://a:1" } else { "http://x:1" }.to_owned()];
             let members = vec![Member { client_urls, ..Member::default() }];

@@ -95,6 +95,10 @@ async fn check_name(channel: Channel, name: &str) -> Result<(), Status> {
         Err(status) if status.code() == Code::Unimplemented => String::new(),
         described => described?.into_inner().cluster_name,
     };
+    compare_names(&theirs, name)
+}
+
+pub(super) fn compare_names(theirs: &str, name: &str) -> Result<(), Status> {
     if theirs == name {
         return Ok(());
     }

@@ -31,11 +31,11 @@ const NODE_FLAGS: &Groups = &[
 ];
 
 const FLAGS: &Groups = &[
-    ("Connection", "addr config scope tso timeout"),
+    ("Connection", "addr cluster-name config scope tso timeout"),
     ("TLS and access control", "certs-dir ca-path cert-path key-path user token-file"),
     ("TLS and access control", "tls tls-client-auth node-cn cert-allowed-cn auth-file audit-log"),
     ("The other cluster", "peer-addr peer-certs-dir peer-ca-path peer-cert-path peer-key-path"),
-    ("The other cluster", "peer-user peer-token-file"),
+    ("The other cluster", "peer-cluster-name peer-user peer-token-file"),
     ("Gateway", "redis http open replay-window expiry-interval request-memory-mib request-read-timeout"),
     ("Gateway", "account-requests account-bytes address-requests address-bytes"),
     ("Backup", "backup-location backup-rate-limit backup-key-file s3-credentials-file s3-instance-credentials"),

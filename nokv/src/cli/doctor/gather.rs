@@ -122,7 +122,9 @@ impl Caller {
 
 /// The stores at the given addresses, and those that they know; `None` if no node answers.
 pub(crate) async fn known_stores(cluster: &ClusterArgs) -> Result<Option<Vec<(StoreId, String)>>, Failure> {
-    let addresses = cluster.placement()?.link().addresses().into_iter().map(|address| (None, address));
+    let calls = cluster.placement()?;
+    cluster.find.identify(calls.link(), cluster.stores.timeout).await?;
+    let addresses = calls.link().addresses().into_iter().map(|address| (None, address));
     let mut known = BTreeMap::new();
     for Store { address, node, .. } in Caller::of(cluster)?.stores(addresses).await {
         match node {
@@ -162,6 +164,7 @@ pub(super) async fn gather(cluster: &ClusterArgs) -> Result<Facts, Failure> {
                 _ if errors::code_of(&failure.text) == Some(errors::ErrorCode::ClusterMismatch) => return Err(failure),
                 _ => Placement::Unavailable(errors::plain(&failure.text).into_owned()),
             };
+            cluster.find.identify(calls.link(), cluster.stores.timeout).await?;
             let mut stores = caller.discover(calls.link().addresses().into_iter()).await;
             let known = stores.iter().filter_map(|store| Some((StoreId(store.id?), store.address.clone()))).collect();
             if let Ok(current) = cluster.topology_of(known).await {

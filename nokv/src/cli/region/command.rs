@@ -47,7 +47,7 @@ pub(crate) fn run(args: &RegionArgs) -> Result<Answer, Failure> {
 
 impl ClusterArgs {
     pub(crate) async fn admin(&self) -> Result<ClusterAdmin, Failure> {
-        ClusterAdmin::new(&self.find.load(self.stores.timeout).await?, self)
+        ClusterAdmin::new(&self.find.load(self.stores.scope.into(), self.stores.timeout).await?, self)
     }
 
     pub(crate) fn deadline(&self) -> Instant {

@@ -25,14 +25,15 @@ impl ClusterArgs {
     pub(crate) async fn find_stores(&self) -> Result<Stores, Failure> {
         let admin = |topology: &Topology| ClusterAdmin::new(topology, self);
         let rest = self.stores.timeout.saturating_sub(PLACEMENT_WAIT_MAX);
-        let topology = match self.find.load(self.stores.timeout.min(PLACEMENT_WAIT_MAX)).await {
+        let topology = match self.find.load(self.stores.scope.into(), self.stores.timeout.min(PLACEMENT_WAIT_MAX)).await
+        {
             Err(failure) if failure.reason == Some("unreachable") => match known_stores(self).await? {
                 Some(stores) => {
                     let topology = self.topology_of(stores).await?;
                     return Ok(Stores { admin: admin(&topology)?, topology, is_placement_down: true });
                 }
                 None if rest.is_zero() => return Err(failure),
-                None => self.find.load(rest).await?,
+                None => self.find.load(self.stores.scope.into(), rest).await?,
             },
             topology => topology?,
         };

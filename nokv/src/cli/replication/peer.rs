@@ -18,6 +18,9 @@ pub(crate) struct PeerArgs {
     /// Address of a node of the other cluster; may be repeated
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     pub(crate) peer_addr: Vec<String>,
+    /// The --cluster-name that the other cluster's nodes must have
+    #[arg(long, value_name = "NAME", value_parser = crate::node::formation::parse_name)]
+    peer_cluster_name: Option<String>,
     /// Certificate directory for the other cluster, like --certs-dir. Enables TLS [default: none]
     #[arg(long, value_name = "DIR", group = "peer_tls")]
     peer_certs_dir: Option<PathBuf>,
@@ -52,7 +55,8 @@ impl PeerArgs {
     /// A client of the other cluster, whose operations time out after `timeout`.
     pub(crate) fn connect(&self, timeout: Duration) -> Result<Client, Failure> {
         let tls = self.tls().map_err(|error| Failure::usage(format!("the other cluster's credentials: {error}")))?;
-        Ok(client(PlacementLink::new(self.peer_addr.iter().cloned()).with_tls(tls), timeout))
+        let link = PlacementLink::new(self.peer_addr.iter().cloned()).with_tls(tls);
+        Ok(client(link.with_cluster_name(self.peer_cluster_name.as_deref()), timeout))
     }
 
     fn tls(&self) -> Result<Option<Tls>, Box<dyn std::error::Error>> {

@@ -52,7 +52,8 @@ pub(super) async fn run(args: &ClusterArgs, watch: Option<Duration>) -> Result<A
         if refresh(&text, args.output.json).is_err() {
             return Ok(Answer::ok(""));
         }
-        let (_, newer) = tokio::join!(sleep(interval), timeout(interval, args.find.load(args.stores.timeout)));
+        let newer = args.find.load(args.stores.scope.into(), args.stores.timeout);
+        let (_, newer) = tokio::join!(sleep(interval), timeout(interval, newer));
         topology = newer.ok().and_then(Result::ok).unwrap_or(topology);
         earlier = later;
     }

@@ -83,6 +83,7 @@ struct Known {
     search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
     /// Held by the request that asks whether a late leader was replaced.
     asking: Arc<tokio::sync::Mutex<()>>,
+    followers: failover::Followers,
     /// The last response with the members.
     last_members: Option<GetMembersResponse>,
     /// True while a task refreshes them from time to time.
@@ -397,15 +398,10 @@ impl PlacementLink {
         let mut tries = 1;
         loop {
             let failed = match self.leader().await {
-                Ok(leader) => match timeout(REQUEST_MAX, self.unless_replaced(&leader, call(leader.clone()))).await {
-                    Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                    Ok(Err(status)) if !may_have_moved(&status) => return Err(status),
-                    failed => {
-                        let late = || Status::deadline_exceeded("request timed out");
-                        let status = failed.ok().and_then(Result::err).unwrap_or_else(late);
-                        self.failed(&leader, &status);
-                        self.explain(&leader, status)
-                    }
+                Ok(leader) => match self.attempt(&leader, REQUEST_MAX, call(leader.clone())).await {
+                    Ok(answer) => return Ok(answer.into_inner()),
+                    Err(status) if !may_have_moved(&status) => return Err(status),
+                    Err(status) => self.explain(&leader, status),
                 },
                 // Somebody else has an address for now, and the own cluster has no leader.
                 Err(status) if status.code() == Code::FailedPrecondition && self.cluster_id() != 0 => {
@@ -436,6 +432,11 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
             _ => failover::ask_until_elected(&addresses, expected, &dialer).await?,
         };
         let leader = PlacementLeader::named_by(&members, &dialer)?;
+        if cluster.has_topology() {
+            // Placement's members do not show whether a minority knows the other stores.
+            let stores = PlacementLink { known: link.upgrade().ok_or_else(gone)? };
+            stores.identify(QUESTION_MAX).await?;
+        }
         if !cluster.settle(leader.cluster_id) {
             return Err(Status::unavailable(format!("{} leads another cluster", leader.address)));
         }
@@ -470,6 +471,7 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
         let answer = current_members(&link).await;
         let Some(known) = link.upgrade() else { return };
         let mut known = known.lock();
+        known.followers.close_unused();
         let leader = answer.as_ref().and_then(leader_url).filter(|(_, cluster_id)| *cluster_id == known.cluster.id());
         has_failed = leader.is_none();
         let (Some(answer), Some((address, _))) = (answer, leader) else { continue };

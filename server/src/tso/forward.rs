@@ -13,12 +13,13 @@ use slog::{Logger, debug, info};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 
 use crate::secure_listener::begin;
 
 use super::serve::{PORT, ServeError, print_startup};
 
-/// Time to reach the leader; a client waits no longer either.
+/// Time to find the leader, and to reach it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Poll interval for another leader.
 const LEADER_POLL: Duration = Duration::from_secs(1);
@@ -67,9 +68,8 @@ async fn connect_through(client: TcpStream, slot: Slot, placement: &PlacementLin
     } else {
         Protocol::ProxiedForNobody
     };
-    let late = |_| std::io::Error::from(std::io::ErrorKind::TimedOut);
-    let (leader, mut server) = timeout(CONNECT_TIMEOUT, async {
-        let leader = placement.leader().await.map_err(std::io::Error::other)?;
+    let leader = timeout(CONNECT_TIMEOUT, placement.leader()).await?.map_err(std::io::Error::other)?;
+    let connecting = async {
         let connect = || async {
             let server = TcpStream::connect(&*leader.address).await?;
             server.set_nodelay(true)?;
@@ -79,17 +79,11 @@ async fn connect_through(client: TcpStream, slot: Slot, placement: &PlacementLin
         let tls = tls.as_ref().map(|tls| if client.is_encrypted() { tls.never_plain() } else { tls.clone() });
         // Whoever it is that asks: the identity here is not lent to them.
         let server = dial(tls.as_ref(), &leader.address, protocol, connect).await;
-        if server.is_err() {
-            placement.lost(&leader);
-        }
-        let server = server?;
+        let server = server.map_err(|error| Status::unavailable(error.to_string()))?;
         // The bytes that are passed on name no cluster. This call does, and fails if another node has the address.
-        let confirmed = leader.client().get_members(GetMembersRequest::default()).await;
-        confirmed.inspect_err(|_| placement.lost(&leader)).map_err(std::io::Error::other)?;
-        Ok::<_, std::io::Error>((leader, server))
-    })
-    .await
-    .map_err(late)??;
+        leader.client().get_members(GetMembersRequest::default()).await.map(|_| server)
+    };
+    let mut server = placement.attempt(&leader, CONNECT_TIMEOUT, connecting).await.map_err(std::io::Error::other)?;
     tokio::select! {
         ended = copy_bidirectional(&mut client, &mut server) => ended.map(drop),
         () = until_another_leads(placement, &leader) => Ok(()),

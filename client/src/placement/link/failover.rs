@@ -1,20 +1,46 @@
 //! Failover from a leader of placement that hangs. While a response is late, the other nodes are asked until one of
 //! them reports that it leads; only then is the request given up. `leader_watch` does the same for regions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_proto::pdpb::pd_client::PdClient;
 use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse};
-use nokv_transport::Dialer;
-use tokio::time::{sleep, timeout};
+use nokv_transport::{Channel, Dialer};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use super::{Expected, PATIENCE, PlacementLeader, PlacementLink, ask_all, leader_url};
 use crate::routing::leader_watch::{ASK_EVERY, LATE};
+
+/// Time after its last answer for which the connection to a follower is used again.
+const REUSED_FOR: Duration = Duration::from_secs(3);
+
+/// Connections to the members that have just named a leader, by address. Without them, each request to a slow leader
+/// would dial all other members.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Followers(Arc<Mutex<BTreeMap<String, (Channel, Instant)>>>);
+
+impl Followers {
+    pub(super) fn close_unused(&self) {
+        self.0.lock().retain(|_, (_, answered)| answered.elapsed() < REUSED_FOR);
+    }
+
+    fn take(&self, address: &str) -> Option<Channel> {
+        self.close_unused();
+        self.0.lock().remove(address).map(|(channel, _)| channel)
+    }
+
+    fn keep(&self, address: &str, channel: Channel) {
+        self.0.lock().insert(address.to_owned(), (channel, Instant::now()));
+    }
+}
 
 impl PlacementLink {
     /// The result of a `request` to `leader`, or `UNAVAILABLE` as soon as another node has taken its place.
@@ -41,12 +67,12 @@ impl PlacementLink {
         // One request asks for all that wait.
         let asking = self.known.lock().asking.clone();
         let _turn = asking.lock().await;
-        let (mut others, recovery_number, dialer) = {
+        let (mut others, recovery_number, dialer, followers) = {
             let known = self.known.lock();
             if known.leader.as_ref().is_some_and(|leader| leader.address != late.address) {
                 return;
             }
-            (known.members.clone(), known.recovery_number, known.dialer.clone())
+            (known.members.clone(), known.recovery_number, known.dialer.clone(), known.followers.clone())
         };
         // No other node is dialled for a leader that is only busy, or for a request that waits on purpose.
         while still_leads(late).await {
@@ -54,7 +80,7 @@ impl PlacementLink {
         }
         others.remove(&*late.address);
         let expected = Expected { cluster_id: late.cluster_id, recovery_number };
-        let (_, members) = elected(&others, expected, &dialer).await;
+        let (_, members) = elected(&others, expected, &dialer, &followers).await;
         let Ok(leader) = PlacementLeader::named_by(&members, &dialer) else { return };
         let mut known = self.known.lock();
         known.take_in(members);
@@ -83,7 +109,8 @@ pub(super) async fn ask_until_elected(
     if let Ok(result) = timeout(LATE, &mut all).await {
         return result;
     }
-    match select(all, pin!(elected(addresses, expected, dialer))).await {
+    let followers = Followers::default();
+    match select(all, pin!(elected(addresses, expected, dialer, &followers))).await {
         Either::Left((result, _)) => result,
         Either::Right(((_, members), _)) => Ok(members),
     }
@@ -94,8 +121,10 @@ async fn elected<'a>(
     addresses: &'a BTreeSet<String>,
     expected: Expected,
     dialer: &Dialer,
+    followers: &Followers,
 ) -> (&'a str, GetMembersResponse) {
-    let mut asked: FuturesUnordered<_> = addresses.iter().map(|it| until_it_leads(it, expected, dialer)).collect();
+    let mut asked: FuturesUnordered<_> =
+        addresses.iter().map(|it| until_it_leads(it, expected, dialer, followers)).collect();
     while let Some(found) = asked.next().await {
         if let Some(found) = found {
             return found;
@@ -109,20 +138,24 @@ async fn until_it_leads<'a>(
     address: &'a str,
     expected: Expected,
     dialer: &Dialer,
+    followers: &Followers,
 ) -> Option<(&'a str, GetMembersResponse)> {
-    let mut client = PdClient::new(dialer.dial(address, PATIENCE).ok()?);
-    let is_it = |members: &GetMembersResponse| {
-        let named = leader_url(members);
-        named.is_some_and(|(leader, cluster)| leader == address && expected.check(address, cluster, members).is_ok())
-    };
+    let channel = followers.take(address).or_else(|| dialer.dial(address, PATIENCE).ok())?;
+    let mut client = PdClient::new(channel.clone());
     loop {
         match client.get_members(GetMembersRequest::default()).await {
-            Ok(members) if is_it(members.get_ref()) => {
-                return Some((address, members.into_inner()));
+            Ok(members) => {
+                let members = members.into_inner();
+                match leader_url(&members).filter(|(_, cluster)| expected.check(address, *cluster, &members).is_ok()) {
+                    Some((leader, _)) if leader == address => return Some((address, members)),
+                    Some(_) => followers.keep(address, channel.clone()),
+                    None => {}
+                }
             }
             Err(status) if PlacementLink::is_refused(&status) => return None,
-            _ => sleep(ASK_EVERY).await,
+            Err(_) => {}
         }
+        sleep(ASK_EVERY).await;
     }
 }
 

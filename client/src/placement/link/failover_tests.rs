@@ -131,12 +131,12 @@ async fn a_leader_that_is_elected_later_is_found_while_a_node_hangs() {
         drop(seen.wait_for(|state| state.asked[1] >= 2).await);
         state.send_modify(|state| state.leader = 1);
     };
-    let dialer = Dialer::default();
-    let both = async { tokio::join!(elected(&addresses, of_cluster(7), &dialer), elect) };
+    let (dialer, followers) = (Dialer::default(), Followers::default());
+    let both = async { tokio::join!(elected(&addresses, of_cluster(7), &dialer, &followers), elect) };
     let ((found, _), ()) = timeout(TIMEOUT, both).await.unwrap();
     assert_eq!(found, state.borrow().addresses[1]);
     assert!(
-        timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), &dialer)).await.is_err(),
+        timeout(3 * ASK_EVERY, elected(&addresses, of_cluster(8), &dialer, &followers)).await.is_err(),
         "it leads another cluster"
     );
 }
@@ -170,6 +170,40 @@ async fn a_failure_of_an_earlier_connection_leaves_the_current_one() {
     link.lost(&earlier);
     let current = link.known.lock().leader.clone().unwrap();
     link.failed(&current, &Status::unavailable("not the leader"));
+    assert!(link.known.lock().leader.is_none());
+}
+
+#[tokio::test]
+async fn late_requests_share_their_connections_to_the_other_members() {
+    let (state, known, slow) = cluster().await;
+    // A link that has never searched does not refresh its members, which would dial too.
+    let link = PlacementLink::new([]);
+    link.known.lock().members = known.addresses();
+    drop(known);
+    state.send_modify(|state| state.frozen = Some(0));
+    let mut seen = state.subscribe();
+    for _ in 0..4 {
+        let enough = state.borrow().asked[1] + 3;
+        let request = async {
+            drop(seen.wait_for(|state| state.asked[1] >= enough).await);
+            Ok(())
+        };
+        link.attempt(&slow, TIMEOUT, request).await.unwrap();
+    }
+    assert!(state.borrow().connected[1] < 4);
+}
+
+#[tokio::test]
+async fn an_attempt_forgets_the_leader_neither_for_a_timeout_nor_for_an_invalid_request() {
+    let (_state, link, _) = cluster().await;
+    for code in [None, None, Some(Code::InvalidArgument), Some(Code::Unavailable)] {
+        let leader = link.known.lock().leader.clone().unwrap();
+        let request = async {
+            let Some(code) = code else { return pending::<Result<(), Status>>().await };
+            Err(Status::new(code, ""))
+        };
+        link.attempt(&leader, Duration::ZERO, request).await.unwrap_err();
+    }
     assert!(link.known.lock().leader.is_none());
 }
 

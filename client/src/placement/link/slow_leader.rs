@@ -6,15 +6,33 @@ use std::time::Duration;
 
 use nokv_percolator::failpoint;
 use nokv_transport::{Dialer, Patience, Recipient};
+use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::{PATIENCE, PlacementLeader, PlacementLink};
+use super::{PATIENCE, PlacementLeader, PlacementLink, may_have_moved};
 use crate::failpoints::FORGET_SLOW_LEADER;
 
 /// Its pings are late too.
 const WITH_SLOW_LEADER: Patience = Patience { ping: Duration::from_secs(8), ..PATIENCE };
 
 impl PlacementLink {
+    /// Awaits one `request` to `leader`, for up to `time_max` or until another node leads. A failure to reach it is
+    /// passed to [`Self::failed`].
+    #[doc(hidden)]
+    pub async fn attempt<T>(
+        &self,
+        leader: &PlacementLeader,
+        time_max: Duration,
+        request: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let result = timeout(time_max, self.unless_replaced(leader, Box::pin(request))).await;
+        result.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out"))).inspect_err(|status| {
+            if may_have_moved(status) {
+                self.failed(leader, status);
+            }
+        })
+    }
+
     /// Forgets a failed leader, so that the next request searches for the current one. A failure of an earlier
     /// connection changes nothing.
     pub fn lost(&self, leader: &PlacementLeader) {

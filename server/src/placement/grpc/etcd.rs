@@ -54,7 +54,7 @@ impl<E: Engine> EtcdService<E> {
     }
 
     /// Has the leader answer where this node does not lead; `None` if it does, or if another node took it for the
-    /// leader. A leader that fails is looked for anew by the next request.
+    /// leader.
     async fn through_leader<T, A, F>(
         &self,
         request: &Request<T>,
@@ -74,12 +74,7 @@ impl<E: Engine> EtcdService<E> {
         };
         let mut passed_on = Request::new(request.get_ref().clone());
         passed_on.metadata_mut().insert(PASSED_ON, MetadataValue::from(self.0.inner.store.id));
-        passed_on.set_timeout(ANSWER_WAIT_MAX);
-        let answer = ask(KvClient::new(leader.channel()), passed_on).await;
-        if answer.is_err() {
-            link.lost(&leader);
-        }
-        Some(answer)
+        Some(link.attempt(&leader, ANSWER_WAIT_MAX, ask(KvClient::new(leader.channel()), passed_on)).await)
     }
 }
 

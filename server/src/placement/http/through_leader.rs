@@ -12,7 +12,8 @@ use axum::http::{HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
 use nokv_engine::Engine;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 
@@ -94,16 +95,18 @@ async fn ask_leader<E: Engine>(placement: &Placement<E>, asked: &Asked) -> Outco
     let Ok(request) = request.body(Body::new(axum::body::Body::from(asked.body.clone()))) else {
         return Outcome::NoLeader;
     };
-    let mut channel = leader.channel();
-    let ready = timeout(ANSWER_WAIT_MAX, std::future::poll_fn(|cx| channel.poll_ready(cx))).await;
-    let outcome = match ready {
-        Ok(Ok(())) => match timeout(ANSWER_WAIT_MAX, channel.call(request)).await {
-            Ok(Ok(answer)) if answer.status() == StatusCode::SERVICE_UNAVAILABLE => Outcome::NoLeader,
-            Ok(Ok(answer)) => return Outcome::Answered(answer.map(axum::body::Body::new)),
-            _ => Outcome::Unknown,
-        },
-        _ => Outcome::NoLeader,
+    let (mut channel, mut if_failed) = (leader.channel(), Outcome::NoLeader);
+    let asking = async {
+        let broken = |error: tonic::transport::Error| Status::unavailable(error.to_string());
+        std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(broken)?;
+        if_failed = Outcome::Unknown;
+        let answer = channel.call(request).await.map_err(broken)?;
+        if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
+            if_failed = Outcome::NoLeader;
+            return Err(Status::from(PlacementError::NotLeader));
+        }
+        Ok(Outcome::Answered(answer.map(axum::body::Body::new)))
     };
-    link.lost(&leader);
-    outcome
+    let outcome = link.attempt(&leader, ANSWER_WAIT_MAX, asking).await;
+    outcome.unwrap_or(if_failed)
 }

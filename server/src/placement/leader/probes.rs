@@ -9,7 +9,7 @@ use nokv_engine::Engine;
 use nokv_placement::state::StoreRecord;
 use nokv_raftstore::StoreId;
 use nokv_transport::Channel;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -23,9 +23,17 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// A store is probed while its last heartbeat is younger, in milliseconds.
 const HEARD_MS: u64 = 5_000;
+/// A timeout replaces only an older connection, which may be dead. More handshakes would keep a slow node slow.
+const AGE_MIN: Duration = Duration::from_secs(10);
 
-/// Connections that have worked, by store and address.
-type Channels = BTreeMap<(StoreId, String), Channel>;
+/// Connections by store and address.
+type Channels = BTreeMap<(StoreId, String), Option<Dialled>>;
+
+#[derive(Clone)]
+struct Dialled {
+    channel: Channel,
+    at: Instant,
+}
 
 /// Runs for ever: watches placement's own raft loop, and probes the stores while this node leads.
 pub async fn keep_probing<E: Engine>(placement: Placement<E>) {
@@ -54,34 +62,63 @@ impl<E: Engine> Placement<E> {
         });
         let mut probes = Vec::new();
         for target in targets.unwrap_or_default() {
-            let channel = channels.remove(&target);
-            probes.push(self.probe(target, channel));
+            let mut kept = channels.remove(&target).flatten().or_else(|| {
+                let channel = self.inner.link.dial_store(target.0.0, &target.1).ok()?;
+                Some(Dialled { channel, at: Instant::now() })
+            });
+            probes.push(async move {
+                let has_answered = probe(&mut kept, PROBE_MAX).await;
+                if has_answered {
+                    self.inner.health.lock().on_probe_answered(target.0);
+                }
+                (target, kept, has_answered)
+            });
         }
-        let (mut working, mut failed) = (Channels::new(), Vec::new());
-        for (target, channel) in join_all(probes).await {
-            match channel {
-                Some(channel) => drop(working.insert(target, channel)),
-                None => failed.push(target.0),
+        let (mut next, mut failed) = (Channels::new(), Vec::new());
+        for (target, kept, has_answered) in join_all(probes).await {
+            if !has_answered {
+                failed.push(target.0);
             }
+            next.insert(target, kept);
         }
         self.inner.health.lock().on_probes_failed(me, &failed, now_ms);
-        working
+        next
     }
+}
 
-    /// Returns the target, and the connection if the store has answered over it.
-    async fn probe(&self, target: (StoreId, String), channel: Option<Channel>) -> ((StoreId, String), Option<Channel>) {
-        let channel = channel.or_else(|| self.inner.link.dial_store(target.0.0, &target.1).ok());
-        let Some(channel) = channel else { return (target, None) };
-        let mut client = HealthClient::new(channel.clone());
-        let has_answered = match timeout(PROBE_MAX, client.check(HealthCheckRequest::default())).await {
-            Ok(Ok(_)) => true,
-            // A refusal is an answer, too.
-            Ok(Err(status)) => matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated),
-            Err(_) => false,
+/// True if the store has answered. Drops the connection if the next probe needs a new one.
+async fn probe(kept: &mut Option<Dialled>, time_max: Duration) -> bool {
+    let Some(Dialled { channel, at }) = kept.clone() else { return false };
+    match timeout(time_max, HealthClient::new(channel).check(HealthCheckRequest::default())).await {
+        Ok(Ok(_)) => return true,
+        // A refusal is an answer, too.
+        Ok(Err(status)) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => return true,
+        Err(_) if at.elapsed() < AGE_MIN => {}
+        Ok(Err(_)) | Err(_) => *kept = None,
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_transport::{Dialer, Patience};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_timeout_replaces_only_an_old_connection_and_an_error_any() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let is_kept = async |age: Duration, time_max: Duration| {
+            let channel = Dialer::default().dial(&address, Patience::STORE).unwrap();
+            let mut kept = Some(Dialled { channel, at: Instant::now() - age });
+            assert!(!probe(&mut kept, time_max).await);
+            kept.is_some()
         };
-        if has_answered {
-            self.inner.health.lock().on_probe_answered(target.0);
-        }
-        (target, has_answered.then_some(channel))
+        assert!(is_kept(Duration::ZERO, Duration::ZERO).await);
+        assert!(!is_kept(AGE_MIN, Duration::ZERO).await);
+        // From now on it closes each connection.
+        tokio::spawn(async move { while silent.accept().await.is_ok() {} });
+        assert!(!is_kept(Duration::ZERO, AGE_MIN).await);
     }
 }

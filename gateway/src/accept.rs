@@ -1,6 +1,7 @@
 //! The accept loop of every protocol: the connection limit, the TLS handshake, and graceful shutdown.
 //! A protocol supplies what it does with an established connection.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +9,10 @@ use std::time::Duration;
 use nokv_transport::connections::{Gate, Slot};
 use nokv_transport::tls::Stream;
 use slog::{debug, info, warn};
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Gateway;
 use crate::listen::keep_alive;
@@ -22,18 +23,23 @@ pub(crate) const CONNECTIONS_MAX: u32 = 10_000;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// Time between two calls of [`Protocol::forget_idle`].
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
+/// Connections over the limit that are answered at once, and the least and the most time that each has.
+const REFUSALS_MAX: usize = 16;
+const REFUSAL_TIME_MIN: Duration = Duration::from_millis(250);
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What a listener serves.
 pub(crate) trait Protocol: Send + Sync + 'static {
     /// Its name in logs and metrics.
     const NAME: &'static str;
-    /// Sent to a connection that is refused.
-    const OVER_LIMIT: &'static [u8];
 
     fn gateway(&self) -> &Gateway;
 
     /// Serves a connection until it closes, or until shutdown has begun and its requests are answered.
     fn serve(self: Arc<Self>, accepted: Accepted) -> impl Future<Output = ()> + Send;
+
+    /// Answers a connection over the limit. It may be cancelled, so it must change nothing.
+    fn refuse(self: Arc<Self>, socket: TcpStream) -> impl Future<Output = ()> + Send + 'static;
 
     /// Drops what is cached for callers that have been idle for long.
     fn forget_idle(&self);
@@ -48,6 +54,31 @@ pub(crate) struct Accepted {
     pub(crate) stopped: watch::Receiver<bool>,
 }
 
+/// The connections over the limit that are being answered.
+#[derive(Default)]
+struct Refusals {
+    tasks: JoinSet<()>,
+    /// Oldest first.
+    began: VecDeque<(Instant, AbortHandle)>,
+}
+
+impl Refusals {
+    /// Waits for room. The oldest gives way, so that silent connections do not keep a probe out.
+    async fn spawn(&mut self, refusal: impl Future<Output = ()> + Send + 'static) {
+        self.began.retain(|(_, task)| !task.is_finished());
+        while self.tasks.try_join_next().is_some() {}
+        if self.tasks.len() >= REFUSALS_MAX
+            && let Some((began, oldest)) = self.began.front()
+            && timeout_at(*began + REFUSAL_TIME_MIN, self.tasks.join_next()).await.is_err()
+        {
+            oldest.abort();
+            self.tasks.join_next().await;
+        }
+        let task = self.tasks.spawn(async move { timeout(REFUSAL_TIME_MAX, refusal).await.unwrap_or_default() });
+        self.began.push_back((Instant::now(), task));
+    }
+}
+
 /// Serves up to `connections_max` connections at once until `stop` resolves, then waits for them to finish.
 pub(crate) async fn accept<P: Protocol>(
     protocol: Arc<P>,
@@ -59,13 +90,13 @@ pub(crate) async fn accept<P: Protocol>(
     let (gate, mut served) = (Gate::for_pools(P::NAME, connections_max as usize), JoinSet::new());
     let (stopping, stopped) = watch::channel(false);
     let accepting = async {
+        let mut refusals = Refusals::default();
         loop {
             match gate.accept(&listener).await {
                 Ok((socket, _, Some(slot))) => {
                     drop(served.spawn(establish(protocol.clone(), socket, slot, stopped.clone())))
                 }
-                // A new socket has room for it, and is closed whether or not it arrives.
-                Ok((mut socket, _, None)) => drop(socket.write_all(P::OVER_LIMIT).await),
+                Ok((socket, _, None)) => refusals.spawn(protocol.clone().refuse(socket)).await,
                 Err(error) => warn!(log, "failed to accept a connection"; "protocol" => P::NAME, "error" => %error),
             }
             while served.try_join_next().is_some() {}
@@ -84,7 +115,7 @@ pub(crate) async fn accept<P: Protocol>(
     }
     drop(listener);
     stopping.send_replace(true);
-    if tokio::time::timeout(DRAIN_TIME_MAX, async { while served.join_next().await.is_some() {} }).await.is_err() {
+    if timeout(DRAIN_TIME_MAX, async { while served.join_next().await.is_some() {} }).await.is_err() {
         warn!(log, "timed out waiting for connections to finish at shutdown"; "protocol" => P::NAME);
     }
     info!(log, "listener stopped"; "protocol" => P::NAME);
@@ -114,7 +145,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
     use nokv_client::{Client, Options};
-    use tokio::io::AsyncReadExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::sync::oneshot;
 
     use super::*;
@@ -124,7 +155,6 @@ mod tests {
 
     impl Protocol for Counter {
         const NAME: &'static str = "test";
-        const OVER_LIMIT: &'static [u8] = b"full";
 
         fn gateway(&self) -> &Gateway {
             &self.0
@@ -142,6 +172,10 @@ mod tests {
             self.1.fetch_sub(1, SeqCst);
         }
 
+        async fn refuse(self: Arc<Self>, mut socket: TcpStream) {
+            socket.write_all(b"full").await.unwrap();
+        }
+
         fn forget_idle(&self) {}
     }
 
@@ -157,6 +191,23 @@ mod tests {
             counter.1.load(SeqCst)
         });
         (address, stop, serving)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_are_bounded_and_the_oldest_give_way() {
+        let (mut refusals, open, began) = (Refusals::default(), Arc::new(()), Instant::now());
+        for count in 1..=3 * REFUSALS_MAX {
+            let socket = open.clone();
+            let silent = async move {
+                std::future::pending::<()>().await;
+                drop(socket);
+            };
+            refusals.spawn(silent).await;
+            assert_eq!(Arc::strong_count(&open) - 1, count.min(REFUSALS_MAX));
+        }
+        assert!((2 * REFUSAL_TIME_MIN..3 * REFUSAL_TIME_MIN).contains(&began.elapsed()));
+        tokio::time::sleep(2 * REFUSAL_TIME_MAX).await;
+        assert_eq!(Arc::strong_count(&open), 1);
     }
 
     #[tokio::test]

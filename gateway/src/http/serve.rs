@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use nokv_transport::tls::Peer;
 use slog::debug;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use super::callers::{Callers, token_in};
@@ -73,8 +73,6 @@ struct Http {
 
 impl Protocol for Http {
     const NAME: &'static str = "http";
-    const OVER_LIMIT: &'static [u8] =
-        b"HTTP/1.1 503 Too Many Connections\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 
     fn gateway(&self) -> &Gateway {
         &self.api.gateway
@@ -84,13 +82,30 @@ impl Protocol for Http {
         connection(accepted, self.api.clone(), self.callers.clone()).await;
     }
 
+    /// Probes are answered all the same: a gateway that is merely full must not be restarted.
+    async fn refuse(self: Arc<Self>, socket: TcpStream) {
+        let Ok(stream) = self.api.gateway.receive(socket, Self::NAME).await else { return };
+        let callers = self.callers.clone();
+        let answer = service_fn(move |request: Request<Incoming>| only_probes(callers.clone(), request.map(Body::new)));
+        let mut builder = builder();
+        builder.http1().keep_alive(false);
+        // An error is the other side's going away.
+        let _ = builder.serve_connection(TokioIo::new(stream), answer).await;
+    }
+
     fn forget_idle(&self) {
         self.callers.forget_idle();
     }
 }
 
-async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api: Arc<Api>, callers: Arc<Callers>) {
-    let log = api.gateway.log().clone();
+async fn only_probes(callers: Arc<Callers>, request: Request<Body>) -> Result<Response, Infallible> {
+    if let Some(service) = callers.probe(request.uri().path()) {
+        return service.call(request).await;
+    }
+    Ok((StatusCode::SERVICE_UNAVAILABLE, "too many connections\n").into_response())
+}
+
+fn builder() -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -104,6 +119,11 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
         .keep_alive_interval(IDLE_TIME_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
+    builder
+}
+
+async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api: Arc<Api>, callers: Arc<Callers>) {
+    let (log, builder) = (api.gateway.log().clone(), builder());
     let from = Arc::new(From { address: remote, peer: stream.peer().cloned() });
     let stopping = Stopping(stopped.clone());
     let has_request = Arc::new(AtomicBool::new(false));
@@ -214,7 +234,6 @@ pub(super) async fn answer(
 mod tests {
     use nokv_client::{Client, Options};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::net::TcpStream;
 
     use super::*;
 

@@ -12,6 +12,7 @@ use crate::harness::{ANY_PORT, Gateway, Node, PATIENCE, Process, get, nokv, rese
 const FILES: usize = 256;
 const HTTP_2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const HTTP_1: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const PUT: &[u8] = b"PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n";
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
 fn with_few_files(command: &Command) -> Command {
@@ -76,7 +77,6 @@ fn fill(address: &str, words: &[u8], reply: &[u8]) -> Vec<TcpStream> {
 fn requests_in_progress_are_answered_and_leave_room_on_other_ports() {
     const POP: &[u8] = b"*3\r\n$5\r\nBLPOP\r\n$1\r\nq\r\n$1\r\n0\r\n";
     const PUSH: &[u8] = b"*3\r\n$5\r\nRPUSH\r\n$1\r\nq\r\n$1\r\nv\r\n";
-    const PUT: &[u8] = b"PUT /kv/k HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n";
     let receives = |mut stream: &TcpStream, expected: &str| {
         let mut received = vec![0; expected.len()];
         stream.read_exact(&mut received).unwrap();
@@ -96,6 +96,18 @@ fn requests_in_progress_are_answered_and_leave_room_on_other_ports() {
     until("live", || get(&node.status, "/livez").0 == 200);
     pooled.write_all(&PUSH.repeat(popping.len())).unwrap();
     popping.iter().for_each(|stream| receives(stream, "*2\r\n$1\r\nq\r\n$1\r\nv\r\n"));
+}
+
+#[test]
+fn a_gateway_answers_probes_while_endless_requests_fill_its_port() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    let gateway = Gateway::spawn(&mut with_few_files(&Gateway::command(&node.address, &[])));
+    let _putting = fill(&gateway.address, PUT, b"HTTP/1.1 100 Continue\r\n\r\n");
+    let _silent = Vec::from_iter((0..40).map(|_| connect(&gateway.address)));
+    for (path, status) in [("/livez", 200), ("/readyz", 200), ("/kv/k", 503)] {
+        until(path, || get(&gateway.address, path).0 == status);
+    }
 }
 
 #[test]

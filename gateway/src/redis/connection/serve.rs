@@ -10,7 +10,8 @@ use axum::http::HeaderValue;
 use nokv_client::{Client, HistoryPin};
 use nokv_spaces::{AccountId, Counts, HEAD_BYTES_MAX};
 use parking_lot::Mutex;
-use tokio::net::TcpListener;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use super::Connection;
@@ -135,7 +136,6 @@ pub async fn serve(gateway: Gateway, listener: TcpListener, stop: impl Future<Ou
 
 impl Protocol for Shared {
     const NAME: &'static str = "redis";
-    const OVER_LIMIT: &'static [u8] = b"-ERR max number of clients reached\r\n";
 
     fn gateway(&self) -> &Gateway {
         &self.gateway
@@ -144,6 +144,11 @@ impl Protocol for Shared {
     async fn serve(self: Arc<Self>, Accepted { stream, remote, local, mut stopped }: Accepted) {
         let (session, requests) = (self.sessions.begin(remote, local), stream.requests());
         Connection::new(self, session, stream.peer().cloned()).run(Box::new(stream), requests, &mut stopped).await;
+    }
+
+    async fn refuse(self: Arc<Self>, mut socket: TcpStream) {
+        // It is closed whether or not this arrives.
+        let _ = socket.write_all(b"-ERR max number of clients reached\r\n").await;
     }
 
     fn forget_idle(&self) {

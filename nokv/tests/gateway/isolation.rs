@@ -340,6 +340,21 @@ fn a_transaction_that_lists_keys_gets_its_turn_beside_a_writer() {
     beside(|at| drop(writer.run(&format!("SET new{at} 1"))), count);
 }
 
+/// go-redis resends all of a pipeline whose first reply is `TRYAGAIN`.
+#[test]
+fn a_pipeline_whose_rest_is_applied_does_not_begin_with_tryagain() {
+    let served = start();
+    let hasty = Gateway::with(&served.node.address, &["--redis", "127.0.0.1:0", "--timeout", "2"]);
+    let (client, mut redis) = (client(&served), Redis::to(&hasty));
+    Redis::to(&served.gateways[0]).run("MSET a 1 zebra 1");
+    let mut holder = client.begin_pessimistic().unwrap();
+    holder.get_for_update(entry(&client, "zebra")).unwrap();
+    let pipeline = format!("INCR zebra\r\nAPPEND a {}\r\n", "x".repeat(20 << 10));
+    redis.0.get_mut().write_all(pipeline.as_bytes()).unwrap();
+    let first = redis.0.lines().next().unwrap().unwrap();
+    assert!(first.starts_with("-NORESEND TRYAGAIN ") || first.starts_with("-UNDETERMINED "), "{first}");
+}
+
 #[test]
 fn a_flush_that_keeps_losing_deletes_in_steps_unless_it_is_small() {
     let served = start();

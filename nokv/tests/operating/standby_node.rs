@@ -66,6 +66,10 @@ fn check_read_only(node: &Node) {
     redis.send("SET a new\r\nGET a");
     assert!(redis.reply().starts_with("-READONLY "));
     assert_eq!(redis.reply(), "old");
+    // The cluster might be promoted before the rest of a longer pipeline arrives.
+    redis.send(&format!("SET a new\r\nSET a {}", "x".repeat(600)));
+    assert!(redis.reply().starts_with("-NORESEND READONLY "));
+    assert!(redis.reply().starts_with("-READONLY "));
     redis.expect(&[("SELECT 5", "+OK"), ("GET a", "$-1"), ("DBSIZE", ":0")]);
     assert!(redis.ask("SET a new").starts_with("-READONLY "));
 }

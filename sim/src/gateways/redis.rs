@@ -75,7 +75,7 @@ impl Gateways {
         };
         self.world.note(format_args!("gateway {gateway}: database {database}: {commands:?}: {replies:?}"));
         let Some(error) = first_error(&replies) else { return Outcome::Done(replies) };
-        let code = error.split(' ').next().unwrap_or_default();
+        let code = error.trim_start_matches("NORESEND ").split(' ').next().unwrap_or_default();
         self.expect_failure(call, ["TRYAGAIN", "UNDETERMINED"].contains(&code), format_args!("{commands:?}: {error}"));
         if code == "UNDETERMINED" { Outcome::Unknown } else { Outcome::Refused }
     }

@@ -96,6 +96,36 @@ mod tests {
         check_pipeline(Databases::of([SpaceId(1), SpaceId(2)].map(Database::new))).await;
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_pipeline_that_may_have_more_to_come_is_not_to_be_resent() {
+        const PART_BYTES: usize = 1 << 10;
+        let client = Client::connect_to_cluster([], Options::default());
+        let mut shared = Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
+        let databases = [SpaceId(1), SpaceId(2)].map(Database::new);
+        shared.databases = Databases::of(databases);
+        let (shared, key) = (Arc::new(shared), Key { database: databases[0], name: "b".into() });
+        let _turn = KeyLocks::take(&shared, [key].into(), shared.deadline()).await.unwrap();
+        let (near, far) = tokio::io::duplex(PART_BYTES);
+        tokio::spawn(InMemoryRedis(shared).serve(far));
+        let mut lines = BufReader::new(near).lines();
+        // The first part ends behind the second command, within it, and behind the first.
+        for (bytes, pings, code) in [
+            (PART_BYTES - 6, 2, "-NORESEND TRYAGAIN "),
+            (PART_BYTES - 3, 1, "-NORESEND TRYAGAIN "),
+            (PART_BYTES, 1, "-NORESEND TRYAGAIN "),
+            (PART_BYTES, 0, "-TRYAGAIN "),
+            (20, 2, "-TRYAGAIN "),
+        ] {
+            let pipeline = format!("{:1<1$}\r\n", "MSET a 1 b 1", bytes - 2) + &"PING\r\n".repeat(pings);
+            lines.get_mut().write_all(pipeline.as_bytes()).await.unwrap();
+            let first = lines.next_line().await.unwrap().unwrap();
+            assert!(first.starts_with(code), "{bytes} bytes and {pings} more commands: {first}");
+            for _ in 0..pings {
+                assert_eq!(lines.next_line().await.unwrap().unwrap(), "+PONG");
+            }
+        }
+    }
+
     /// The first command fails when it opens its database, or when it runs if that is open.
     async fn check_pipeline(databases: Databases) {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -24,18 +24,24 @@ pub(crate) struct Input {
     buffer_bytes: usize,
     /// Memory of the requests that were decoded, and are not answered yet.
     pending_bytes: usize,
+    received_bytes: usize,
     held: Held,
 }
 
 impl Input {
     pub(super) fn new() -> Self {
         let (decoder, unread) = (Decoder::default(), BytesMut::new());
-        Self { decoder, unread, buffer_bytes: 0, pending_bytes: 0, held: INPUT.open() }
+        Self { decoder, unread, buffer_bytes: 0, pending_bytes: 0, received_bytes: 0, held: INPUT.open() }
     }
 
     /// Bytes that are not decoded yet.
     pub(crate) fn unread_bytes(&self) -> usize {
         self.unread.len()
+    }
+
+    /// All bytes so far. The count wraps.
+    pub(super) fn received_bytes(&self) -> usize {
+        self.received_bytes
     }
 
     /// True if a request has begun and not ended.
@@ -75,6 +81,7 @@ impl Input {
         self.unread.reserve(rest + READ_BYTES);
         let read = socket.read_buf(&mut self.unread).await?;
         self.buffer_bytes = self.buffer_bytes.max(self.unread.len());
+        self.received_bytes = self.received_bytes.wrapping_add(read);
         Ok(read)
     }
 

@@ -9,6 +9,7 @@
 //! | `multi.rs` | `MULTI`, `EXEC` and `WATCH` |
 //! | `input.rs`, `output.rs` | requests that are not answered yet; replies that are not sent yet |
 //! | `run.rs` | runs the collected commands within the byte budget |
+//! | `resend.rs` | keeps clients from resending a pipeline of which a part may be applied |
 //! | `bind.rs` | looks up their databases, in the cluster's current history |
 //! | `barrier.rs` | commands that wait for all earlier commands of the connection |
 
@@ -19,6 +20,7 @@ pub(super) mod input;
 pub(super) mod log_in;
 pub(super) mod multi;
 mod output;
+mod resend;
 mod run;
 pub(super) mod serve;
 pub(super) mod session;
@@ -36,6 +38,7 @@ use tokio::sync::watch;
 use self::bind::Group;
 use self::input::Input;
 use self::output::Output;
+use self::resend::Pipeline;
 use self::serve::Shared;
 use self::session::{Context, Session};
 use super::commands::table::{Action, Command, find};
@@ -84,6 +87,7 @@ pub(super) struct Connection {
     pub(super) ends: bool,
     /// A command was not served, so those that were received with it must not use the database.
     has_failed: bool,
+    pipeline: Pipeline,
     /// Replies in order; `None` for the commands that are yet to run, which are `calls`.
     replies: Vec<Option<Reply>>,
     calls: Vec<Call>,
@@ -107,6 +111,7 @@ impl Connection {
             peer,
             ends: false,
             has_failed: false,
+            pipeline: Pipeline::default(),
             replies,
             calls,
             call_bytes: 0,
@@ -128,6 +133,7 @@ impl Connection {
             wire.input.keep(self.pending_bytes());
             match wire.input.next(self.must_authenticate()) {
                 Ok(Some(request)) => {
+                    self.pipeline.commands += 1;
                     if let Some(call) = self.accept(request, wire).await? {
                         self.send(wire).await?;
                         let reply = self.wait(call, &mut wire.socket, &mut wire.input, stopped).await?;
@@ -154,7 +160,10 @@ impl Connection {
             wire.input.keep(self.pending_bytes());
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
             let is_within = wire.input.is_within();
-            drop(in_progress.take_if(|_| !is_within));
+            if !is_within {
+                drop(in_progress.take());
+                self.pipeline = Pipeline::after(&wire.input);
+            }
             let read = tokio::select! {
                 biased;
                 _ = stopped.wait_for(|stopped| *stopped) => Ok(0),

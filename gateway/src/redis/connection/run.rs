@@ -35,7 +35,12 @@ impl Connection {
                 }
                 outcomes = group.into_iter();
             }
-            let reply = reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
+            let mut reply = reply.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
+            if let Some(error) = self.pipeline.note_reply(&reply)
+                && !self.may_be_resent(&reply, wire).await
+            {
+                reply = Reply::error(format!("NORESEND {error}"));
+            }
             if matches!(reply, Reply::Error(_) | Reply::OverBudget | Reply::HistoryEnded) {
                 self.shared.gateway.metrics().redis_errors.inc();
             }
@@ -69,6 +74,7 @@ impl Connection {
                 }
                 outcome => outcome.unwrap_or_else(|failed| vec![failed]),
             };
+            self.pipeline.note_outcomes(calls, &replies);
             calls.drain(..replies.len().min(count));
             return replies;
         }

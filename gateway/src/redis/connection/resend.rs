@@ -1,0 +1,73 @@
+//! go-redis resends a whole pipeline whose first reply is `TRYAGAIN` or `READONLY`. The protocol does not mark the end
+//! of a pipeline, so its rest cannot be told from the next one, and runs. The first reply therefore keeps such a code
+//! only if no command behind it can write, and otherwise begins with `NORESEND`.
+//!
+//! A single command must keep its code, and only time tells it from the first of a pipeline. Closing the connection
+//! behind it would not be safe either: it may be the middle of a pipeline, which go-redis would then resend.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::input::Input;
+use super::{Connection, Wire};
+use crate::redis::exec::call::Call;
+use crate::redis::protocol::reply::{HISTORY_ENDED, Reply};
+
+/// Less than a TCP segment or a client's buffer holds: so few bytes are not the first part of something longer.
+const WHOLE_BYTES_MAX: usize = 512;
+/// How long a longer command that has failed waits for another one to follow.
+const FOLLOWER_WAIT: Duration = Duration::from_millis(20);
+
+/// The commands since the connection was last idle.
+#[derive(Default)]
+pub(super) struct Pipeline {
+    /// [`Input::received_bytes`] at its beginning.
+    offset: usize,
+    pub(super) commands: usize,
+    /// Those that have run before the first reply, and have not written.
+    harmless: usize,
+    has_reply: bool,
+}
+
+impl Pipeline {
+    pub(super) fn after(input: &Input) -> Self {
+        Self { offset: input.received_bytes(), ..Self::default() }
+    }
+
+    pub(super) fn note_outcomes(&mut self, calls: &[Call], replies: &[Reply]) {
+        if !self.has_reply && replies.first().and_then(resent_error).is_some() {
+            let outcomes = calls.iter().zip(replies);
+            self.harmless = outcomes.filter(|(call, it)| !call.command.writes() || resent_error(it).is_some()).count();
+        }
+    }
+
+    /// Takes each reply in order. Returns its text if it would make a client resend the pipeline.
+    pub(super) fn note_reply<'r>(&mut self, reply: &'r Reply) -> Option<&'r str> {
+        if std::mem::replace(&mut self.has_reply, true) { None } else { resent_error(reply) }
+    }
+}
+
+fn resent_error(reply: &Reply) -> Option<&str> {
+    match reply {
+        Reply::HistoryEnded => Some(HISTORY_ENDED),
+        Reply::Error(text) if text.starts_with("TRYAGAIN ") || text.starts_with("READONLY ") => Some(text),
+        _ => None,
+    }
+}
+
+impl Connection {
+    /// True if no command behind the one that got the `first` reply has written, or will.
+    pub(super) async fn may_be_resent(&mut self, first: &Reply, wire: &mut Wire) -> bool {
+        let Pipeline { offset, commands, harmless, .. } = self.pipeline;
+        let is_whole = wire.input.received_bytes().wrapping_sub(offset) <= WHOLE_BYTES_MAX;
+        let has_more = wire.input.is_within() && !self.ends;
+        if commands > 1 || has_more {
+            return is_whole && (self.has_failed && first.ends_pipeline() || harmless == commands && !has_more);
+        }
+        // After an error of the socket, the connection ends at its next read.
+        is_whole
+            || self.ends
+            || !matches!(timeout(FOLLOWER_WAIT, wire.input.receive(&mut wire.socket)).await, Ok(Ok(1..)))
+    }
+}

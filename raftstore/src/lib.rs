@@ -24,6 +24,7 @@
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
 //! | `write_times` | how long a write waited for the disk and for apply |
 //! | `pipelined` | a write that rests on earlier ones which are not applied yet |
+//! | `burst` | one wake-up for the proposals that a thread makes in a row |
 //! | `ping` | a round trip through every raft loop, to detect a stall |
 //! | `replica_read` | reads from replicas that do not lead |
 //! | [`resolved_ts`] | stale reads: the same as of the past, without asking the leader |
@@ -73,6 +74,7 @@
 mod admission;
 pub mod apply;
 mod bootstrap;
+mod burst;
 mod catch_up;
 mod cluster_version;
 pub mod config;
@@ -127,6 +129,8 @@ mod waker;
 mod write_times;
 
 pub use bootstrap::{bootstrap, bootstrap_as, load_regions, succeed};
+#[doc(hidden)]
+pub use burst::in_burst;
 pub use cluster_version::ClusterVersion;
 pub use config::Config;
 pub use digest::{RegionDigest, digest};

@@ -44,7 +44,8 @@ pub(crate) struct WakeOnDrop<'a> {
 
 impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
-        self.mailbox.wake_unless(|| self.delegate.as_ref().is_some_and(|delegate| delegate.is_pipeline_full()));
+        let is_full = || self.delegate.as_ref().is_some_and(|delegate| delegate.is_pipeline_full());
+        self.mailbox.wake_unless(|| is_full() || self.mailbox.postpone_wake());
     }
 }
 

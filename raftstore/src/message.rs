@@ -149,6 +149,11 @@ impl Mailbox {
         }
     }
 
+    /// Leaves the wake-up for a proposal to this thread's burst. False if there is none.
+    pub(crate) fn postpone_wake(&self) -> bool {
+        crate::burst::postpone(&self.waker)
+    }
+
     /// Leaves a message that must not be refused for want of room: what the loop itself has under way bounds these.
     pub fn push(&self, message: StoreMessage) -> Result<(), Refused> {
         self.leave(message)?;

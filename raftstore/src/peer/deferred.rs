@@ -28,11 +28,18 @@ pub(super) struct Deferred {
     kept: Vec<Message>,
     /// Time at which the oldest of them was kept back.
     since: MonotonicTime,
-    /// Number of writes in the newest entry.
-    pub(super) batch_size: usize,
+    /// Number of writes in the newest entries: see [`Peer::note_batch_size`].
+    batch_size: usize,
 }
 
 impl Peer {
+    /// Notes the number of writes in a new entry. On a store that paces its syncs, it counts as at least half of the
+    /// one before: a straggler between large entries must not cost every follower a sync.
+    pub(super) fn note_batch_size(&mut self, writes: usize) {
+        let earlier = if self.config.sync_interval.is_zero() { 0 } else { self.deferred.batch_size / 2 };
+        self.deferred.batch_size = writes.max(earlier);
+    }
+
     fn keeps_back_until(&self) -> Option<MonotonicTime> {
         let keeps = !self.deferred.kept.is_empty() && self.removing.is_none();
         keeps.then(|| self.deferred.since + self.config.follower_lag_max)

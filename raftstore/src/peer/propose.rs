@@ -93,7 +93,7 @@ impl Peer {
     }
 
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {
-        self.deferred.batch_size = waiters.len();
+        self.note_batch_size(waiters.len());
         let last_before = self.raw.raft.raft_log.last_index();
         if self.may_be_marked() {
             waiters.iter().flat_map(|waiter| &waiter.pipelined).for_each(|write| write.is_in_doubt());

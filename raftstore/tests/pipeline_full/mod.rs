@@ -62,6 +62,25 @@ fn entries_in_flight_follow_the_round_trip() {
 }
 
 #[test]
+fn a_follower_stays_deferred_for_stragglers_but_not_for_a_lone_client() {
+    let (sync_interval, follower_lag_max) = (Duration::from_micros(400), Duration::from_millis(50));
+    let mut cluster = Cluster::new(3, &[], Config { sync_interval, follower_lag_max, ..Config::default() });
+    let leader = cluster.elect(1);
+    // What follows lies between two ticks: the response to a heartbeat also ends a deferral.
+    cluster.run(Duration::from_millis(510));
+    let holders = [1, 8, 1, 1, 1, 1u8].map(|count| {
+        let writes: Vec<_> = (0..count).map(|key| cluster.node(leader).put(1, &[key], b"value")).collect();
+        cluster.run(Duration::from_millis(4));
+        for mut write in writes {
+            assert_eq!(write.try_recv(), Ok(Some(Ok(()))));
+        }
+        let last = cluster.node(leader).status(1).last_index;
+        cluster.up().filter(|node| node.status(1).last_index == last).count()
+    });
+    assert_eq!(holders, [3, 2, 2, 2, 3, 3]);
+}
+
+#[test]
 fn a_write_that_is_refused_extends_no_lease() {
     let config = Config { uncommitted_bytes_max: 100, message_bytes_max: 100, ..Config::default() };
     let (lease, mut cluster) = (config.lease(), Cluster::new(3, &[], config));

@@ -6,6 +6,7 @@ use rocksdb::{
     Error, Options, SliceTransform,
 };
 
+use super::commit_levels::Shape;
 use super::options::RocksOptions;
 use crate::Cf;
 use crate::prefix;
@@ -30,13 +31,7 @@ const TABLES_MAX: i32 = 144;
 
 /// Size of a table. Tables are synced when they are complete, and a disk may serve no read while it stores what it was
 /// given since the last sync: 0.15 s for 64 MiB, RocksDB's own size, and three times that where three stores share it.
-const TABLE_BYTES: u64 = 16 << 20;
-
-/// Size of a table of commit records, and of the first level below 0. These records become so small on disk, a few
-/// bytes each, that at RocksDB's own sizes ten million were one table in the last level. Each compaction wrote all of
-/// it again: half a minute in which no other compaction ran, and in the end no write.
-const COMMITS_TABLE_BYTES: u64 = 4 << 20;
-const COMMITS_LEVEL_BYTES: u64 = 16 << 20;
+pub(super) const TABLE_BYTES: u64 = 16 << 20;
 
 /// Part of a write buffer for a Bloom filter over the keys in it: ten bits for each of small records, more for each of
 /// larger ones.
@@ -161,8 +156,8 @@ fn set_levels(cf: Cf, family: &mut Options) {
     family.set_level_compaction_dynamic_level_bytes(true);
     family.set_target_file_size_base(TABLE_BYTES);
     if cf == Cf::Write {
-        family.set_target_file_size_base(COMMITS_TABLE_BYTES);
-        family.set_max_bytes_for_level_base(COMMITS_LEVEL_BYTES);
+        family.set_target_file_size_base(Shape::SMALLEST.table_bytes());
+        family.set_max_bytes_for_level_base(Shape::SMALLEST.level_bytes);
     }
     let (slowdown, max) = match cf {
         Cf::Lock | Cf::Raft => (SMALL_TABLES_SLOWDOWN, SMALL_TABLES_MAX),

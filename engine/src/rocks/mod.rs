@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | `engine.rs` | the handle on an open database |
 //! | `options.rs`, `families.rs` | what can be set, and the same in RocksDB's terms |
+//! | `commit_levels.rs` | sizes of levels that follow the size of commit records |
 //! | `open.rs` | opening, or saying why not |
 //! | `synced.rs`, `inspect.rs` | the watermark; the checks for lost data that come before an opening |
 //! | `verify.rs` | reading everything, to find damaged tables and blob files |
@@ -36,6 +37,7 @@ mod cache_counts;
 mod checkpoint;
 mod clear;
 mod close;
+mod commit_levels;
 mod compact;
 mod cursor;
 mod engine;

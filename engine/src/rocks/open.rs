@@ -14,6 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use rocksdb::{Cache, DB, ErrorKind, WriteOptions};
 
 use super::block_cache::READ_CACHE_SHARE;
+use super::commit_levels::CommitLevels;
 use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
 use super::inspect::Inspection;
@@ -213,7 +214,11 @@ impl RocksEngine {
             _ => DB::open_cf_descriptors(&database_options, &location.directory, descriptors),
         };
         let db = Arc::new(db.map_err(explain)?);
-        let flusher = Flusher::start(db.clone())
+        let mut levels = CommitLevels::new();
+        if access == Access::Write {
+            levels.adjust(&db);
+        }
+        let flusher = Flusher::start(db.clone(), levels)
             .map_err(|error| location.refuse(format!("failed to start a thread: {error}")))?;
 
         let unsynced = WriteOptions::default();

@@ -138,6 +138,13 @@ pub trait ReadView: Debug + Send + Sync + 'static {
         self.cursor(cf, range)
     }
 
+    /// The first result of `pick` for the keys and records of `range` in [`Cf::Write`]. For the versions of one key,
+    /// down to its oldest: see [`reading_together`].
+    #[doc(hidden)]
+    fn find_record<T>(&self, range: KeyRange<'_>, pick: impl FnMut(&[u8], &[u8]) -> Option<T>) -> Result<Option<T>> {
+        find_by_cursor(self, range, pick)
+    }
+
     /// The engine's read cache, for this view. A view that wraps another may pass it on only if both show the same in
     /// [`Cf::Write`] and [`Cf::Default`].
     fn cache(&self) -> Option<CacheView<'_>> {
@@ -148,6 +155,32 @@ pub trait ReadView: Debug + Send + Sync + 'static {
     fn summaries(&self) -> Option<SummaryView<'_>> {
         self.cache().map(CacheView::summaries)
     }
+}
+
+pub(crate) fn find_by_cursor<V: ReadView + ?Sized, T>(
+    view: &V,
+    range: KeyRange<'_>,
+    mut pick: impl FnMut(&[u8], &[u8]) -> Option<T>,
+) -> Result<Option<T>> {
+    let mut cursor = view.cursor(Cf::Write, range)?;
+    cursor.seek_to_first()?;
+    while let Some((key, record)) = cursor.item() {
+        if let Some(found) = pick(key, record) {
+            return Ok(Some(found));
+        }
+        cursor.next()?;
+    }
+    Ok(None)
+}
+
+/// Runs `reads`, whose point reads share one of RocksDB's iterators while their views show the same writes. It changes
+/// no result. The snapshot of a view may live until it returns: keep it short.
+#[doc(hidden)]
+pub fn reading_together<T>(reads: impl FnOnce() -> T) -> T {
+    #[cfg(feature = "rocksdb")]
+    return crate::rocks::reading_together(reads);
+    #[cfg(not(feature = "rocksdb"))]
+    reads()
 }
 
 /// A position among the keys of one column family, in byte order.

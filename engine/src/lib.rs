@@ -93,7 +93,7 @@ mod rocks;
 pub use batch::{WriteBatch, WriteOp, WriteOps};
 pub use cf::Cf;
 pub use embedded_record::EmbeddedRecord;
-pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView};
+pub use engine::{Cursor, Engine, KeyRange, RangeEstimate, ReadView, reading_together};
 pub use error::{Error, Result, is_out_of_files};
 pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, raft_log_file, salvage_raft_log};
 pub use import::Importer;

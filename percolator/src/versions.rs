@@ -30,8 +30,7 @@ impl<'v, V: ReadView> Versions<'v, V> {
 
     /// The cursor is bounded, so that the engine need not look at other keys, or at what was collected below.
     fn between(view: &'v V, key: &Key, from: Timestamp, until: Timestamp) -> Result<Self> {
-        let (start, mut end) = (key.append_ts(from), key.append_ts(until));
-        end.push(0);
+        let (start, end) = bounds(key, from, until);
         let mut cursor = view.cursor(Cf::Write, KeyRange::new(&start, &end))?;
         cursor.seek_to_first()?;
         Ok(Self { cursor: Some(cursor), versioned_bytes: start.len() })
@@ -39,32 +38,44 @@ impl<'v, V: ReadView> Versions<'v, V> {
 
     /// The record here and its timestamp, or `None` behind the oldest.
     pub(crate) fn record(&self) -> Result<Option<(Timestamp, WriteRecord<'_>)>> {
-        self.item()?.map(|(at, record)| Ok((at, WriteRecord::decode(record)?))).transpose()
+        let item = self.cursor.as_ref().and_then(Cursor::item);
+        item.map(|(versioned, record)| decode(versioned, record, self.versioned_bytes)).transpose()
     }
 
     /// Moves to the next older record.
     pub(crate) fn older(&mut self) -> Result<()> {
         Ok(self.cursor.as_mut().map_or(Ok(()), Cursor::next)?)
     }
+}
 
-    fn item(&self) -> Result<Option<(Timestamp, &[u8])>> {
-        let Some((key, record)) = self.cursor.as_ref().and_then(Cursor::item) else { return Ok(None) };
-        if key.len() != self.versioned_bytes {
-            return Err(Error::Corrupt { what: "key of a write record" });
-        }
-        Ok(Some((Key::split_ts(key)?.1, record)))
-    }
+/// The range of the records of `key` from `from` down to `until`.
+fn bounds(key: &Key, from: Timestamp, until: Timestamp) -> (Vec<u8>, Vec<u8>) {
+    let mut end = key.append_ts(until);
+    end.push(0);
+    (key.append_ts(from), end)
+}
 
-    /// The first put or deletion from here.
-    fn first_change(mut self) -> Result<Option<Change>> {
-        while let Some((at, record)) = self.item()? {
-            if matches!(WriteRecord::decode(record)?.kind, WriteKind::Put | WriteKind::Delete) {
-                return Ok(Some(Change { commit_ts: at.0, record: Bytes::copy_from_slice(record), large_value: None }));
-            }
-            self.older()?;
-        }
-        Ok(None)
+/// A record and its timestamp. Its key must have `versioned_bytes`.
+fn decode<'r>(versioned: &[u8], record: &'r [u8], versioned_bytes: usize) -> Result<(Timestamp, WriteRecord<'r>)> {
+    if versioned.len() != versioned_bytes {
+        return Err(Error::Corrupt { what: "key of a write record" });
     }
+    Ok((Key::split_ts(versioned)?.1, WriteRecord::decode(record)?))
+}
+
+/// Of the records of `key` at or below `from`: the highest timestamp (0 without one), and the first put or deletion.
+fn first_change<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<(u64, Option<Change>)> {
+    let (start, end) = bounds(key, from, Timestamp::ZERO);
+    let mut newest_ts = 0;
+    let change = view.find_record(KeyRange::new(&start, &end), |versioned, record| {
+        let change = decode(versioned, record, start.len()).map(|(at, decoded)| {
+            newest_ts = at.0.max(newest_ts);
+            let is_change = matches!(decoded.kind, WriteKind::Put | WriteKind::Delete);
+            is_change.then(|| Change { commit_ts: at.0, record: Bytes::copy_from_slice(record), large_value: None })
+        });
+        change.transpose()
+    })?;
+    Ok((newest_ts, change.transpose()?))
 }
 
 /// A value that a reader sees.
@@ -81,9 +92,7 @@ pub(crate) fn find_change<V: ReadView>(view: &V, key: &Key, version: Timestamp) 
     match view.cache().map(|cache| (cache, cache.look_up(key.as_encoded(), version.0))) {
         Some((_, Lookup::Hit(change))) => return Ok(change),
         Some((cache, Lookup::Miss)) => {
-            let versions = Versions::of(view, key, Timestamp::MAX)?;
-            let newest_ts = versions.item()?.map_or(0, |(at, _)| at.0);
-            let change = versions.first_change()?;
+            let (newest_ts, change) = first_change(view, key, Timestamp::MAX)?;
             cache.keep(key.as_encoded(), newest_ts, change.clone());
             if change.as_ref().is_none_or(|change| change.commit_ts <= version.0) {
                 return Ok(change);
@@ -91,7 +100,7 @@ pub(crate) fn find_change<V: ReadView>(view: &V, key: &Key, version: Timestamp) 
         }
         Some((_, Lookup::Bypass)) | None => {}
     }
-    Versions::of(view, key, version)?.first_change()
+    Ok(first_change(view, key, version)?.1)
 }
 
 /// Value of `key` for a reader at `version`, without regard to locks.

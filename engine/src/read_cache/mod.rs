@@ -94,6 +94,14 @@ pub(crate) struct Moment {
     pub(crate) announced: u64,
 }
 
+impl Moment {
+    /// True if two views are known to show the same writes. One that was taken during a write may or may not show it.
+    #[cfg(any(test, feature = "rocksdb"))]
+    pub(crate) fn shows_same(self, other: Self) -> bool {
+        self.announced <= other.applied && other.announced <= self.applied
+    }
+}
+
 /// A [`ReadCache`] as one read view may use it. Keys are encoded keys, without a timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheView<'c> {
@@ -303,6 +311,13 @@ mod tests {
         assert!(!cache.write(&put(b"key"), refuse).unwrap());
         assert_eq!(now(&cache).look_up(b"key", 9), Lookup::Miss);
         assert_eq!(now(&cache).look_up(b"other", 9), Lookup::Hit(None));
+    }
+
+    #[test]
+    fn a_view_taken_during_a_write_is_like_no_other() {
+        let moments = [(1, 1), (1, 2), (2, 2)].map(|(applied, announced)| Moment { applied, announced });
+        let same = moments.map(|one| moments.map(|other| one.shows_same(other)));
+        assert_eq!(same, [[true, false, false], [false; 3], [false, false, true]]);
     }
 
     #[test]

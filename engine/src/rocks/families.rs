@@ -128,6 +128,8 @@ pub(super) fn family_options(cf: Cf, options: &RocksOptions, cache: &Cache) -> R
     // would not fit into the cache, and be read again for each key.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
+    // A large value is read because a record refers to it, so the last level needs no filters.
+    family.set_optimize_filters_for_hits(cf == Cf::Default);
     table.set_bloom_filter(options.bloom_bits_per_key, false);
     if cf == Cf::Write {
         // Commit records are looked up by user key, hardly ever by the exact timestamp.

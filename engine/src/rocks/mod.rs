@@ -21,6 +21,7 @@
 //! | `write.rs`, `error.rs` | batches; RocksDB's errors as ours |
 //! | `write_back.rs` | the write-back buffer: what is in memory, and when RocksDB gets it |
 //! | `view.rs`, `cursor.rs` | reading |
+//! | `kept_iterator.rs` | one iterator for point reads in a row |
 //! | `statistics.rs` | figures for status pages and metrics |
 //! | `layout.rs`, `cache_counts.rs` | its files and background work; hits and misses of the block cache |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
@@ -46,6 +47,7 @@ mod families;
 mod flusher;
 mod import;
 mod inspect;
+mod kept_iterator;
 mod layout;
 mod open;
 mod options;
@@ -65,6 +67,7 @@ mod write_back;
 pub(crate) use cache_counts::tombstones_passed;
 pub use cursor::RocksCursor;
 pub use engine::RocksEngine;
+pub(crate) use kept_iterator::reading_together;
 pub use layout::{BlobFile, RocksActivity, TableFile};
 pub use options::RocksOptions;
 pub use salvage::{DamagedDatabase, Loss};

@@ -129,6 +129,11 @@ where
 
     /// Does all that can be done now. The task is woken when there is more.
     pub(crate) fn advance(&mut self, cx: &mut Context<'_>) {
+        // Writes that arrive together share a log entry, and reads an iterator.
+        nokv_raftstore::in_burst(|| nokv_engine::reading_together(|| self.take_turn(cx)));
+    }
+
+    fn take_turn(&mut self, cx: &mut Context<'_>) {
         let mut turn = self.bounds.turn_requests_max;
         self.collect(cx);
         while self.failed.is_none() {

@@ -181,6 +181,11 @@ impl Index {
         is_whole.then_some(()).ok_or(Error::Corrupt { what: "raft log: an entry is missing" })
     }
 
+    /// True if `group` has an entry or a state record.
+    pub fn has(&self, group: u64) -> bool {
+        self.groups.contains_key(&group)
+    }
+
     /// First and last entry of `group`.
     pub fn bounds(&self, group: u64) -> Option<(u64, u64)> {
         let group = self.groups.get(&group).filter(|group| !group.slots.is_empty())?;

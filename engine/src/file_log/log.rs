@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use super::FileLogOptions;
 use super::file::LogFile;
 use super::index::{Index, Slot};
-use super::record::{self, FRAME_BYTES, Head, PAGE};
+use super::record::{self, FRAME_BYTES, Head, PADDING_GROUP, PAGE};
 use super::tail::{Tail, Taken};
 use crate::failure::Failure;
 use crate::watermark::Watermark;
@@ -158,6 +158,17 @@ impl Log {
         Ok(())
     }
 
+    /// Fills the last page before it is written, if another write of this size would not fit into its rest. The next
+    /// write then need not repeat the page. Padding is smaller than the write that it ends.
+    fn pad(&self, state: &mut State) -> Result<()> {
+        let page_end = state.tail.end().next_multiple_of(PAGE as u64);
+        let rest = (page_end - state.tail.end()) as usize;
+        if rest >= state.tail.waiting() || page_end > self.options.file_bytes || state.index.has(PADDING_GROUP) {
+            return Ok(());
+        }
+        record::padding(rest).map_or(Ok(()), |payload| self.add(state, &payload))
+    }
+
     /// Switches to another file. Unwritten records of the one before are written first, by the next writer.
     fn begin_file(&self, state: &mut State) -> Result<()> {
         if let (Some(taken), Some(last)) = (state.tail.take(), state.files.back()) {
@@ -200,6 +211,7 @@ impl Log {
         if state.synced >= end {
             return Ok(());
         }
+        self.pad(&mut state)?;
         let mut waiting = std::mem::take(&mut state.waiting);
         if let (Some(taken), Some(last)) = (state.tail.take(), state.files.back()) {
             waiting.push((last.file.clone(), taken));

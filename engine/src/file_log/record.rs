@@ -11,6 +11,11 @@ pub const PAGE: usize = 4_096;
 /// Before each record's payload: checksum u32, length of the payload u32, number of the record u64.
 pub const FRAME_BYTES: usize = 16;
 
+/// The group that padding names. No region has this id.
+pub const PADDING_GROUP: u64 = 0;
+/// Size of the shortest padding: a frame, an empty state and a removal.
+const PADDING_BYTES_MIN: usize = FRAME_BYTES + 13 + 17;
+
 /// Upper bound of an index; no log comes so far, and sums stay within their type.
 const INDEX_MAX: u64 = 1 << 62;
 
@@ -111,6 +116,16 @@ pub fn put_compact(payload: &mut Vec<u8>, group: u64, to: u64) {
 pub fn put_state(payload: &mut Vec<u8>, group: u64, state: &[u8]) {
     put(payload, STATE, group, &length_of(state));
     payload.extend_from_slice(state);
+}
+
+/// The payload of a record that takes `bytes` with its frame, and has no effect if [`PADDING_GROUP`] is empty: a state
+/// and its removal, which every release can read. `None` if no such record is that short.
+pub fn padding(bytes: usize) -> Option<Vec<u8>> {
+    let zeros = [0; PAGE].get(..bytes.checked_sub(PADDING_BYTES_MIN)?)?;
+    let mut payload = Vec::with_capacity(bytes);
+    put_state(&mut payload, PADDING_GROUP, zeros);
+    put_op(&mut payload, &LogOp::Remove { group: PADDING_GROUP, first: 0, last: 0 });
+    Some(payload)
 }
 
 /// Adds moved entries to a payload: they stand in an old file as well, and from now on count here.

@@ -129,6 +129,21 @@ fn what_counts_is_moved_and_files_are_used_again() {
 }
 
 #[test]
+fn padding_takes_nothing_from_a_group_with_its_id() {
+    let (directory, model) = (tempfile::tempdir().unwrap(), SharedRaftLog::new(MemoryEngine::new()));
+    let log = open(&directory);
+    let state = LogOp::State { group: 0, state: Bytes::from_static(b"state") };
+    for op in [append(1, 1..2, 3_000), state, append(1, 2..3, 3_000)] {
+        let batch = ops(vec![op]);
+        log.write(&batch, true).unwrap();
+        model.write(&batch, true).unwrap();
+        assert_alike(&log, &model, "while it is open");
+    }
+    drop(log);
+    assert_alike(&open(&directory), &model, "after a restart");
+}
+
+#[test]
 fn what_would_have_a_gap_behind_it_is_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let log = open(&directory);
@@ -178,7 +193,7 @@ fn a_file_that_is_missing_or_damaged_is_reported() {
 fn synced_records_that_are_lost_at_either_end_are_reported_and_no_file_is_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let log = open(&directory);
-    for index in 1..150 {
+    for index in 1..120 {
         log.write(&ops(vec![append(index, 1..2, 1_000)]), true).unwrap();
     }
     drop(log);

@@ -101,6 +101,34 @@ fn the_log_reaches_from_the_data_to_what_was_acknowledged() {
     }
 }
 
+#[test]
+fn a_sync_writes_no_more_pages_than_its_records_need() {
+    // The first size is that of the power cuts above, which so meet padding.
+    for (entry_bytes, pages_each, pages_used) in [(700, 1, 5), (3_000, 1, 20), (7_000, 2, 40)] {
+        let directory = tempfile::tempdir().unwrap();
+        let recording = Recording::begin(directory.path(), None);
+        let options = FileLogOptions { file_bytes: 256 << 10 };
+        let log = FileRaftLog::open(directory.path().join("log"), &options, MemoryEngine::new()).unwrap();
+        for index in 1..=20 {
+            let entries = vec![LogEntry { index, encoded: vec![7; entry_bytes].into() }];
+            let append = LogOp::Append { group: GROUP, entries, stale_last: 0 };
+            log.write(&LogBatch { ops: vec![append], data: WriteBatch::new() }, true).unwrap();
+        }
+        drop(log);
+        let (mut written, mut end) = (0, 0);
+        for event in recording.end() {
+            if let Event::Write { path, offset, bytes } = event
+                && is_of_log(&path)
+                && bytes.contains(&7)
+            {
+                (written, end) = (written + bytes.len(), offset + bytes.len() as u64);
+            }
+        }
+        // The head takes a page.
+        assert_eq!((written / 4_096, end / 4_096), (1 + 20 * pages_each, 1 + pages_used), "{entry_bytes} bytes");
+    }
+}
+
 fn is_of_log(path: &std::path::Path) -> bool {
     path.extension().is_some_and(|extension| extension == "raft")
 }

@@ -94,34 +94,32 @@ impl GcCommand<'_> {
             key: self.position.0.as_ref().and_then(|stand| stand.key.clone()),
             batch: WriteBatch::new(),
             reply: GcReply { quiet_up_to, ..GcReply::default() },
+            gaps: GcGaps::new(view.cache()),
         };
-        let mut gaps = GcGaps::new(view.cache(), self.safe_point);
         while let Some((key, record)) = cursor.item() {
             let is_full = turn.batch.encoded_bytes() >= self.batch_bytes_max;
             if is_full || turn.reply.seen >= self.records_max as u64 {
-                let stand = Stand { next: key.to_vec(), key: turn.key.take() };
+                let stand = Stand { next: key.to_vec(), key: turn.take_key() };
                 turn.reply.next = Some(GcPosition(Some(stand)));
-                gaps.leave_key();
                 return Ok(Outcome { batch: turn.batch, reply: turn.reply });
             }
             turn.record(key, record)?;
-            gaps.pass(key, record)?;
             cursor.advance()?;
         }
-        gaps.leave_key();
         turn.leave_key();
         Ok(Outcome { batch: turn.batch, reply: turn.reply })
     }
 }
 
-struct Turn {
+struct Turn<'v> {
     safe_point: Timestamp,
     key: Option<KeyStand>,
     batch: WriteBatch,
     reply: GcReply,
+    gaps: GcGaps<'v>,
 }
 
-impl Turn {
+impl Turn<'_> {
     fn record(&mut self, versioned: &[u8], record: &[u8]) -> Result<()> {
         let (encoded, at) = Key::split_ts(versioned)?;
         let record = WriteRecord::decode(record)?;
@@ -129,6 +127,7 @@ impl Turn {
         if self.key.as_ref().is_none_or(|key| key.encoded != encoded) {
             self.leave_key();
         }
+        self.gaps.pass(at, at <= self.safe_point && matches!(record.kind, WriteKind::Put | WriteKind::Delete));
         let judge = Judge::new(self.safe_point);
         let key = self.key.get_or_insert_with(|| KeyStand { encoded: encoded.to_vec(), judge, last: None });
         match key.judge.judge(at, record.kind) {
@@ -152,9 +151,14 @@ impl Turn {
         Ok(())
     }
 
+    /// Ends this step's work on the current key.
+    fn take_key(&mut self) -> Option<KeyStand> {
+        self.key.take().inspect(|key| self.gaps.leave_key(&key.encoded))
+    }
+
     /// Ends the current key: all its records have been read.
     fn leave_key(&mut self) {
-        let Some(key) = self.key.take() else { return };
+        let Some(key) = self.take_key() else { return };
         if let Some(at) = key.last {
             self.remove(&Key::from_encoded(key.encoded).append_ts(at));
         }

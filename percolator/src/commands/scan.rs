@@ -77,7 +77,8 @@ impl Scan<'_> {
     /// # Errors
     /// See [`crate::Error`].
     pub fn begin<'v, V: ReadView>(&self, view: &'v V) -> Result<OpenScan<'v, V>> {
-        Ok(OpenScan { cursors: ScanCursors::new(view, self)?, bytes_max: self.bytes_max })
+        let bytes_max = if self.bytes_max == 0 { usize::MAX } else { self.bytes_max };
+        Ok(OpenScan { cursors: ScanCursors::new(view, self)?, bytes_max })
     }
 }
 
@@ -97,15 +98,17 @@ impl<V: ReadView> OpenScan<'_, V> {
         let mut reply = ScanReply::default();
         reply.pairs.reserve(limit.min(PAIRS_RESERVED));
         self.cursors.begin_step();
-        let mut bytes = 0;
+        let mut bytes_left = self.bytes_max;
         while reply.pairs.len() < limit {
-            let is_full = self.bytes_max != 0 && bytes >= self.bytes_max;
-            let Some(pair) = (if is_full { None } else { self.cursors.next()? }) else {
+            if self.cursors.copy_run(&mut reply.pairs, limit, &mut bytes_left)? {
+                continue;
+            }
+            let Some(pair) = (if bytes_left == 0 { None } else { self.cursors.next()? }) else {
                 // Nothing, if this is the end of the range.
                 reply.resume_at = self.cursors.resume_at()?;
                 break;
             };
-            bytes += pair.bytes();
+            bytes_left = bytes_left.saturating_sub(pair.bytes());
             reply.pairs.push(pair);
         }
         self.cursors.records.pause();
@@ -122,7 +125,7 @@ impl<V: ReadView> OpenScan<'_, V> {
         keys_max: usize,
         visitor: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<Reply<Visited>> {
-        let bytes_max = if self.bytes_max == 0 { usize::MAX } else { self.bytes_max };
+        let bytes_max = self.bytes_max;
         self.cursors.begin_step();
         let visited = self.cursors.visit(Visit { keys_max, bytes_max, done: Visited::default(), visitor })?;
         self.cursors.records.pause();

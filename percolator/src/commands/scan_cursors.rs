@@ -22,14 +22,14 @@ const KEYS_PER_STEP: usize = 1_024;
 const BLOCK_BYTES: usize = 1 << 10;
 
 pub(crate) struct ScanCursors<'v, V: ReadView + 'v> {
-    pub(super) read: ReadPoint,
-    pub(super) key_only: bool,
-    pub(super) reverse: bool,
-    pub(super) locks: Option<V::Cursor<'v>>,
+    read: ReadPoint,
+    key_only: bool,
+    reverse: bool,
+    locks: Option<V::Cursor<'v>>,
     pub(super) records: ScanRecords<'v, V>,
     values: LargeValues<'v, V>,
     /// The encoded user key being decided. Invariant between turns: both cursors have left it.
-    pub(super) key: Vec<u8>,
+    key: Vec<u8>,
     /// The rest of the block in use.
     block: Cell<BytesMut>,
     /// Keys that may be decided in a step, and in this one.
@@ -93,6 +93,57 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
             return Ok(Some(Pair { key: self.user_key()?, result }));
         }
         Ok(None)
+    }
+
+    /// Adds the pairs of [`Self::lend_run`] to `pairs`, until there are `limit`, or no `bytes_left`, or the step ends.
+    /// Returns whether there was one.
+    pub(super) fn copy_run(&mut self, pairs: &mut Vec<Pair>, limit: usize, bytes_left: &mut usize) -> Result<bool> {
+        let before = pairs.len();
+        let limit = limit.min(before.saturating_add(self.keys_left));
+        if before >= limit || *bytes_left == 0 {
+            return Ok(false);
+        }
+        let mut block = self.block.take();
+        let has_found = self.lend_run(|key, value, commit_ts| {
+            let (key, value) = (user_key_in(&mut block, key)?, copy_in(&mut block, value));
+            *bytes_left = bytes_left.saturating_sub(key.len() + value.len());
+            pairs.push(Pair { key, result: Ok(Found { value, commit_ts }) });
+            Ok(pairs.len() < limit && *bytes_left > 0)
+        });
+        self.block.set(block);
+        self.keys_left -= pairs.len() - before;
+        has_found
+    }
+
+    /// Forward: passes the run of unlocked keys that need no more than their newest record, with one look at each.
+    /// `take` gets the encoded key, the value and its commit timestamp, and says whether it wants more.
+    /// Returns whether there was such a key.
+    pub(super) fn lend_run(&mut self, mut take: impl FnMut(&[u8], &[u8], Timestamp) -> Result<bool>) -> Result<bool> {
+        if self.reverse {
+            return Ok(false);
+        }
+        let next_lock = self.locks.as_ref().and_then(Cursor::key);
+        let (mut has_found, mut wants_more) = (false, true);
+        while let Some((versioned, record)) = self.records.item() {
+            let (key, at) = Key::split_ts(versioned)?;
+            if has_found && key == self.key {
+                self.leave_key()?;
+                break;
+            }
+            if !wants_more || at > self.read.version || next_lock.is_some_and(|locked| locked <= key) {
+                break;
+            }
+            let value: &[u8] = match WriteRecord::decode(record)? {
+                WriteRecord { kind: WriteKind::Put, .. } if self.key_only => &[],
+                WriteRecord { kind: WriteKind::Put, short_value: Some(value), .. } => value,
+                _ => break,
+            };
+            (has_found, wants_more) = (true, take(key, value, at)?);
+            self.key.clear();
+            self.key.extend_from_slice(key);
+            self.records.pass_put(&self.key, at)?;
+        }
+        Ok(has_found)
     }
 
     /// Start of the rest of the range or, in a reverse scan, its end; `None` if there is no rest.
@@ -194,9 +245,9 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
         Ok((visible.flatten(), has_newer))
     }
 
-    /// Forward: to the next key, from a record below this one's visible change.
-    pub(super) fn leave_key(&mut self) -> Result<()> {
-        for _ in 0..STEPS_BEFORE_SEEK {
+    /// Forward: to the next key, from this one's second record.
+    fn leave_key(&mut self) -> Result<()> {
+        for _ in 1..STEPS_BEFORE_SEEK {
             self.records.advance()?;
             if self.record()?.is_none() {
                 return Ok(());
@@ -217,21 +268,16 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
     }
 
     fn user_key(&self) -> Result<Bytes> {
-        if self.key.len() > BLOCK_BYTES / 4 {
-            return Ok(Key::decode_encoded(&self.key)?.into());
-        }
         let mut block = self.block.take();
-        Key::decode_to(&self.key, &mut block)?;
-        let user_key = block.split().freeze();
+        let user_key = user_key_in(&mut block, &self.key);
         self.block.set(block);
-        Ok(user_key)
+        user_key
     }
 
     /// A copy of a value that lay in its record, and so is short.
     fn copy(&self, value: &[u8]) -> Bytes {
         let mut block = self.block.take();
-        block.extend_from_slice(value);
-        let copy = block.split().freeze();
+        let copy = copy_in(&mut block, value);
         self.block.set(block);
         copy
     }
@@ -259,4 +305,24 @@ impl<'v, V: ReadView> ScanCursors<'v, V> {
         };
         Ok(Found { value, commit_ts: visible.commit_ts })
     }
+}
+
+/// Decodes a key, into `block` if it is short.
+#[inline]
+fn user_key_in(block: &mut BytesMut, encoded: &[u8]) -> Result<Bytes> {
+    if encoded.len() > BLOCK_BYTES / 4 {
+        return Ok(Key::decode_encoded(encoded)?.into());
+    }
+    Key::decode_to(encoded, block)?;
+    Ok(block.split().freeze())
+}
+
+/// Copies a value, into `block` if it is short.
+#[inline]
+fn copy_in(block: &mut BytesMut, value: &[u8]) -> Bytes {
+    if value.is_empty() || value.len() > BLOCK_BYTES / 4 {
+        return Bytes::copy_from_slice(value);
+    }
+    block.extend_from_slice(value);
+    block.split().freeze()
 }

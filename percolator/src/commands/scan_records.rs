@@ -128,6 +128,22 @@ impl<'v, V: ReadView> ScanRecords<'v, V> {
         }
     }
 
+    /// Forward: passes the record under the cursor, which is the newest of `key` and a visible put.
+    #[inline]
+    pub(super) fn pass_put(&mut self, key: &[u8], at: Timestamp) -> Result<()> {
+        let (steps, ts) = (self.steps(), (!at.0).to_be_bytes());
+        self.floor_ts = self.floor_ts.max(at);
+        if self.is_worth_a_gap(steps) {
+            self.keep_gap(&[key, &ts].concat(), steps);
+        }
+        self.run_from.clear();
+        self.run_from.extend_from_slice(key);
+        self.run_from.extend_from_slice(&ts);
+        self.run_from.push(0);
+        self.run_from_steps = steps;
+        self.advance()
+    }
+
     /// Goes on after a pause, perhaps on another thread.
     pub(super) fn resume(&mut self) {
         self.tombstones = tombstones_passed();

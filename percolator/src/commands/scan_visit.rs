@@ -3,11 +3,10 @@
 
 use std::ops::ControlFlow;
 
-use nokv_engine::{Cursor, ReadView};
+use nokv_engine::ReadView;
 
 use super::scan_cursors::ScanCursors;
-use super::scan_records::Passed;
-use crate::{Key, Reply, Result, WriteKind, WriteRecord};
+use crate::{Key, Reply, Result};
 
 /// What one step of [`OpenScan::visit_step`](crate::OpenScan::visit_step) has read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +46,14 @@ impl<V: ReadView> ScanCursors<'_, V> {
     {
         let mut user_key = Vec::new();
         while !step.is_over() {
-            if !self.reverse && !self.key_only && self.visit_in_place(&mut step, &mut user_key)? {
+            let show = |key: &[u8], value: &[u8], _| {
+                user_key.clear();
+                Key::decode_to(key, &mut user_key)?;
+                step.done.keys += 1;
+                step.show(&user_key, value);
+                Ok(!step.is_over())
+            };
+            if self.lend_run(show)? {
                 continue;
             }
             self.keys_left = 1;
@@ -61,39 +67,5 @@ impl<V: ReadView> ScanCursors<'_, V> {
             }
         }
         Ok(Ok(step.done))
-    }
-
-    /// Visits the keys that need no more than their newest record. Returns whether there was one.
-    fn visit_in_place<F>(&mut self, step: &mut Visit<F>, user_key: &mut Vec<u8>) -> Result<bool>
-    where
-        F: FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    {
-        let next_lock = self.locks.as_ref().and_then(Cursor::key);
-        self.key.clear();
-        while let Some((versioned, record)) = self.records.item() {
-            let (key, at) = Key::split_ts(versioned)?;
-            if key == self.key {
-                // Older versions of the key just visited.
-                self.leave_key()?;
-                return Ok(true);
-            }
-            if step.is_over() || at > self.read.version || next_lock.is_some_and(|locked| locked <= key) {
-                break;
-            }
-            let WriteRecord { kind: WriteKind::Put, short_value: Some(value), .. } = WriteRecord::decode(record)?
-            else {
-                break;
-            };
-            self.key.clear();
-            self.key.extend_from_slice(key);
-            user_key.clear();
-            Key::decode_to(key, user_key)?;
-            step.done.keys += 1;
-            step.show(user_key, value);
-            let steps = self.records.steps();
-            self.records.pass(&self.key, Passed { change: Some((at, true)), has_newer: false, steps });
-            self.records.advance()?;
-        }
-        Ok(!self.key.is_empty())
     }
 }

@@ -131,21 +131,22 @@ impl Rows {
     /// # Errors
     /// [`Error::Refused`] if there is an error that is no lock.
     pub(crate) fn of(answer: kvrpcpb::ScanResponse, route: &Route) -> Result<Self> {
-        let mut rows = Rows { pairs: Vec::with_capacity(answer.pairs.len()), locks: Vec::new() };
-        let whole = answer.error.map(|error| kvrpcpb::KvPair { error: Some(error), ..Default::default() });
-        for pair in whole.into_iter().chain(answer.pairs) {
-            match pair.error.map(|error| *error) {
-                Some(kvrpcpb::KeyError { locked: Some(lock), .. }) => rows.locks.push(lock),
-                Some(error) => {
+        let kvrpcpb::ScanResponse { error, mut pairs, .. } = answer;
+        // What lies behind the first locked key comes again with the next request.
+        let usable = pairs.iter().take_while(|pair| error.is_none() && pair.error.is_none()).count();
+        let mut locks = Vec::new();
+        for error in error.into_iter().chain(pairs.drain(usable..).filter_map(|pair| pair.error)) {
+            match *error {
+                kvrpcpb::KeyError { locked: Some(lock), .. } => locks.push(lock),
+                error => {
                     let address = route.address.to_string();
                     return Err(Error::Refused { address, reason: key_error::words(&error) });
                 }
-                // What lies behind the first locked key comes again with the next request.
-                None if rows.locks.is_empty() => rows.pairs.push((pair.key, pair.value)),
-                None => {}
             }
         }
-        Ok(rows)
+        let mut rows = Vec::with_capacity(usable);
+        rows.extend(pairs.into_iter().map(|pair| (pair.key, pair.value)));
+        Ok(Rows { pairs: rows, locks })
     }
 }
 
@@ -186,8 +187,13 @@ impl Client {
             // The deadline is for progress: a long scan may take long, but not without a page.
             let mut budget = self.budget("scan");
             let page = self.page(from, &range, limit - rows.len(), &mut size, version, &mut budget).await?;
-            let inside = page.pairs.into_iter().take_while(|(key, _)| !range.ends_at(key));
-            rows.extend(inside.take(limit - rows.len()));
+            let mut pairs = page.pairs;
+            pairs.truncate(pairs.partition_point(|(key, _)| !range.ends_at(key)).min(limit - rows.len()));
+            if rows.is_empty() {
+                rows = pairs;
+            } else {
+                rows.append(&mut pairs);
+            }
             next = page.next;
         }
         Ok(rows)

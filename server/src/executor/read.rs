@@ -3,7 +3,7 @@
 //! A read waits for no write but those that choose their commit timestamp, came before it and are not applied yet.
 
 use bytes::Bytes;
-use nokv_engine::{Engine, KeyRange, ReadView};
+use nokv_engine::{Engine, KeyRange, ReadView, reading_together};
 use nokv_percolator::{BatchGet, Blocked, Found, Get, KeyError, LockInfo, Pair, ReadPoint, Reply, Scan, Timestamp};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
@@ -60,7 +60,12 @@ impl<V: ReadView> Steps for Scanning<V> {
         };
         let part = step.execute(&self.view.view)?;
         let (pairs, bytes) = (part.pairs.len(), part.pairs.iter().map(Pair::bytes).sum());
-        self.pairs.extend(part.pairs);
+        // A vector that is mostly empty would stay with the response, and is not counted.
+        if self.pairs.is_empty() && pairs >= part.pairs.capacity() / 2 {
+            self.pairs = part.pairs;
+        } else {
+            self.pairs.extend(part.pairs);
+        }
         *limit -= pairs;
         let is_last = part.resume_at.is_none();
         if let Some(resume_at) = part.resume_at {
@@ -187,8 +192,8 @@ impl<E: Engine> Executor<E> {
         let mut pairs = Vec::new();
         let mut from = 0;
         loop {
-            let step = self.checked(command.step(&view.view, from, self.options.read_step_bytes));
-            let step = self.noted(context.region_id, step)?;
+            let step = reading_together(|| command.step(&view.view, from, self.options.read_step_bytes));
+            let step = self.noted(context.region_id, self.checked(step))?;
             answer.add(step.pairs.len(), step.pairs.iter().map(Pair::bytes).sum())?;
             pairs.extend(step.pairs);
             let Some(resume_at) = step.resume_at else { break };

@@ -22,7 +22,7 @@ use nokv_proto::errors::tag;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::memory::{Held, Pool};
+use super::memory::{FREE_BYTES, Held, Pool};
 
 /// Default of the bytes that one request holds: twice what a Redis command may read of collections, or a transaction
 /// may write.
@@ -33,6 +33,9 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Smaller keys and values are not counted. The limits on the number of keys and elements bound them.
 const COUNTED_BYTES_MIN: usize = 64;
+/// Bytes of a request's first responses that are counted as a whole until it ends, and not value by value. The pool
+/// would not count them in an unsent reply either.
+const FIRST_BYTES_MAX: usize = FREE_BYTES / 4;
 /// The `address` of the errors that are made here.
 pub(crate) const GATEWAY: &str = "this client";
 /// The `operation` of [`no_memory`].
@@ -86,6 +89,8 @@ pub(crate) struct Budget {
     began: OnceLock<Instant>,
     /// Memory that was waited for and is not used yet.
     reserved: Mutex<Held>,
+    /// See [`FIRST_BYTES_MAX`].
+    first: Mutex<Option<Held>>,
 }
 
 impl Budget {
@@ -93,7 +98,7 @@ impl Budget {
     pub(crate) fn new() -> Self {
         let (began, reserved) = (OnceLock::new(), Mutex::new(DATA.open()));
         let time_max = GIVEN_TIME_MAX.get().copied().unwrap_or(TIME_MAX);
-        Self { bytes_max: request_bytes_max(), time_max, waits: true, began, reserved }
+        Self { bytes_max: request_bytes_max(), time_max, waits: true, began, reserved, first: Mutex::default() }
     }
 
     /// The budget of several clients' requests that run together. Instead of waiting for memory it is exceeded, and
@@ -166,6 +171,12 @@ impl Budget {
         self.check_size(&held, bytes - held.bytes())?;
         if !held.try_set(bytes) {
             return Ok(false);
+        }
+        let mut first = self.first.lock();
+        if first.as_ref().map_or(0, Held::bytes) + bytes <= FIRST_BYTES_MAX {
+            first.take().into_iter().for_each(|earlier| held.merge(earlier));
+            *first = Some(held);
+            return Ok(true);
         }
         for part in parts.filter(|part| part.len() >= COUNTED_BYTES_MIN) {
             *part = held.split(part.len()).attach(std::mem::take(part));
@@ -249,6 +260,23 @@ mod tests {
         };
         budget(&POOL).run(request).await;
         assert_eq!(over_budget().to_string().split(':').next(), Some("the request needs more than 128 MiB of memory"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_small_responses_are_counted_until_the_request_ends() {
+        static POOL: Pool = Pool::new(MIB);
+        let request = async {
+            let (account, mut kept) = (Budget::held(), Vec::new());
+            for count in 1..=100 {
+                kept.push(read(1 << 10).await.unwrap());
+                assert_eq!(account.account_bytes(), count << 10);
+            }
+            drop(kept);
+            assert_eq!(account.account_bytes(), FIRST_BYTES_MAX);
+            account
+        };
+        let account = budget(&POOL).run(request).await;
+        assert_eq!(account.account_bytes(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Collections as commands see them: an entry with a head, and elements beside it. Commands on one element read that
 //! alone, however many there are; those on all have a limit.
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use nokv_client::{Pair, ScanRange};
 use nokv_spaces::{Collection as Head, Type, Value};
 
@@ -158,17 +158,29 @@ impl Scope<'_> {
 
     /// The first elements of a range, or the last ones.
     pub(crate) fn span(&self, of: &Collection, range: ScanRange, count: usize, is_reverse: bool) -> Outcome<Vec<Pair>> {
+        let pair = |key: &Bytes, value: &Bytes| (key.slice(of.prefix.len().min(key.len())..), value.clone());
+        self.picked(of, &Span { range, count, is_reverse }, pair)
+    }
+
+    /// What `make` makes of the first values of a range.
+    pub(crate) fn span_values<T>(
+        &self,
+        of: &Collection,
+        range: ScanRange,
+        count: usize,
+        make: impl Fn(Bytes) -> T,
+    ) -> Outcome<Vec<T>> {
+        self.picked(of, &Span { range, count, is_reverse: false }, |_, value| make(value.clone()))
+    }
+
+    fn picked<T>(&self, of: &Collection, span: &Span, pick: impl Fn(&Bytes, &Bytes) -> T) -> Outcome<Vec<T>> {
         if of.is_new {
             return Ok(Vec::new());
         }
         check_deadline()?;
-        let found = self.view.elements.of_span(&Span { range, count, is_reverse });
-        match found {
+        match self.view.elements.of_span(span, pick) {
             Ok(found) if found.len() > ELEMENTS_MAX => Err(of.too_large()),
-            Ok(mut found) => {
-                found.iter_mut().for_each(|(key, _)| key.advance(of.prefix.len().min(key.len())));
-                Ok(found)
-            }
+            Ok(found) => Ok(found),
             Err(_) if self.view.elements.is_full() => Err(TOO_MUCH),
             Err(unread) => Err(Stop::Unread(Unread::Span(unread))),
         }

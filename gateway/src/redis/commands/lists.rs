@@ -37,15 +37,26 @@ fn part(list: &Collection, place: usize) -> [u8; 8] {
 
 /// The elements from one place on.
 fn values(scope: &Scope<'_>, list: &Collection, first: usize, count: usize) -> Outcome<Vec<Bytes>> {
+    values_as(scope, list, first, count, |value| value)
+}
+
+/// What `make` makes of each of them.
+fn values_as<T>(
+    scope: &Scope<'_>,
+    list: &Collection,
+    first: usize,
+    count: usize,
+    make: impl Fn(Bytes) -> T,
+) -> Outcome<Vec<T>> {
     if count > ELEMENTS_MAX {
         return Err(list.too_large());
     }
     if count <= SINGLE_MAX {
         let parts: Vec<_> = (first..first + count).map(|place| part(list, place)).collect();
-        return Ok(scope.elements(list, parts.iter().map(|part| &part[..]))?.into_iter().flatten().collect());
+        return Ok(scope.elements(list, parts.iter().map(|part| &part[..]))?.into_iter().flatten().map(make).collect());
     }
     let range = list.range(&part(list, first), Some(&part(list, first + count)));
-    Ok(scope.span(list, range, count, false)?.into_iter().map(|(_, value)| value).collect())
+    scope.span_values(list, range, count, make)
 }
 
 /// The elements at one end, the outermost first, up to the `wanted`th that equals `value`; or else `count_max` of them.
@@ -202,7 +213,7 @@ pub(crate) fn lrange(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
     let (start, end) = (integer(start).ok_or(Stop::NOT_AN_INTEGER)?, integer(end).ok_or(Stop::NOT_AN_INTEGER)?);
     let Some(list) = list(scope, key)? else { return Ok(Reply::Array(Vec::new())) };
     let Some((first, count)) = places(start, end, list.len()) else { return Ok(Reply::Array(Vec::new())) };
-    Ok(Reply::Array(values(scope, &list, first, count)?.into_iter().map(Reply::Bulk).collect()))
+    values_as(scope, &list, first, count, Reply::Bulk).map(Reply::Array)
 }
 
 /// The place that an index names, if there is one.

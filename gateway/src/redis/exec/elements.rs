@@ -29,6 +29,9 @@ struct Row {
 /// The collection elements that a transaction has read: single elements and complete key ranges.
 #[derive(Debug, Default)]
 pub(crate) struct Elements {
+    /// The first page that was read, in key order, for as long as `rows` and `absent` are empty. Most commands need no
+    /// more, and no map is built for them.
+    page: Vec<Pair>,
     rows: BTreeMap<Bytes, Row>,
     /// Keys without an element, and whether this transaction removes it. They are apart from `rows`, so that a span
     /// does not step over what earlier commands have popped.
@@ -67,6 +70,7 @@ impl Elements {
 
     /// Forgets what was only read, to be read again if need be.
     pub(crate) fn keep_changes(&mut self) {
+        self.page = Vec::new();
         self.rows.retain(|_, row| row.is_changed);
         self.absent.retain(|_, is_changed| *is_changed);
         self.stretches.clear();
@@ -76,9 +80,24 @@ impl Elements {
 
     /// The value at `key`, `None` inside if there is none; `None` outside if that is not known.
     pub(crate) fn get(&self, key: &Bytes) -> Option<Option<&Bytes>> {
-        match self.rows.get(key) {
-            Some(row) => Some(Some(&row.value)),
+        let in_page = self.page.get(self.place_in_page(key)).filter(|(found, _)| found == key);
+        match in_page.map(|(_, value)| value).or_else(|| self.rows.get(key).map(|row| &row.value)) {
+            Some(value) => Some(Some(value)),
             None => (self.absent.contains_key(key) || self.stretch_at(key).is_some()).then_some(None),
+        }
+    }
+
+    /// The number of keys of `page` that lie before `key`.
+    fn place_in_page(&self, key: &Bytes) -> usize {
+        self.page.partition_point(|(other, _)| other < key)
+    }
+
+    /// Moves `page` to `rows`, before anything else is added.
+    fn spread_page(&mut self) {
+        if !self.page.is_empty() {
+            // A map is built from ordered pairs without a search for each.
+            let pairs = std::mem::take(&mut self.page).into_iter();
+            self.rows = pairs.map(|(key, value)| (key, Row { value, is_changed: false })).collect();
         }
     }
 
@@ -92,25 +111,30 @@ impl Elements {
         self.stretches.range::<Bytes, _>(..end).next_back().filter(|(_, behind)| *behind >= end).map(|(start, _)| start)
     }
 
-    /// The elements that `span` asks for.
+    /// What `pick` makes of the key and the value of each element that `span` asks for.
     ///
     /// # Errors
     /// What has to be read first.
-    pub(crate) fn of_span(&self, span: &Span) -> Result<Vec<Pair>, Span> {
+    pub(crate) fn of_span<T>(&self, span: &Span, pick: impl Fn(&Bytes, &Bytes) -> T) -> Result<Vec<T>, Span> {
         let (mut found, mut range) = (Vec::new(), span.range.clone());
         while range.start < range.end && found.len() < span.count {
             let count = span.count - found.len();
             let end = if span.is_reverse { self.stretch_below(&range.end) } else { self.stretch_at(&range.start) };
             let Some(end) = end else { return Err(Span { range, count, is_reverse: span.is_reverse }) };
-            let row = |(key, row): (&Bytes, &Row)| (key.clone(), row.value.clone());
+            let (start, end) =
+                if span.is_reverse { (end.max(&range.start), &range.end) } else { (&range.start, end.min(&range.end)) };
+            let page = self.page.get(self.place_in_page(start)..self.place_in_page(end)).unwrap_or_default();
+            let page = page.iter().map(|(key, value)| pick(key, value));
+            let rows = self.rows.range::<Bytes, _>(start..end).map(|(key, row)| pick(key, &row.value));
+            // One of the two is empty.
             if span.is_reverse {
-                let start = end.max(&range.start).clone();
-                found.extend(self.rows.range::<Bytes, _>(&start..&range.end).rev().map(row).take(count));
-                range.end = start;
+                found.extend(page.rev().take(count));
+                found.extend(rows.rev().take(count));
+                range.end = start.clone();
             } else {
-                let end = end.min(&range.end).clone();
-                found.extend(self.rows.range::<Bytes, _>(&range.start..&end).map(row).take(count));
-                range.start = end;
+                found.extend(page.take(count));
+                found.extend(rows.take(count));
+                range.start = end.clone();
             }
         }
         Ok(found)
@@ -125,7 +149,7 @@ impl Elements {
             return Ok(0);
         }
         let all = Span { range: range.clone(), count: usize::MAX, is_reverse: false };
-        if let Ok(found) = self.of_span(&all) {
+        if let Ok(found) = self.of_span(&all, |_, _| ()) {
             return Ok(found.len());
         }
         let is_changed = self.rows.range::<Bytes, _>(&range.start..&range.end).any(|(_, row)| row.is_changed)
@@ -141,6 +165,7 @@ impl Elements {
 
     /// Adds what was read at `key`, unless that is known already.
     pub(crate) fn learn(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.spread_page();
         if self.rows.contains_key(&key) || self.absent.contains_key(&key) {
             return;
         }
@@ -155,9 +180,11 @@ impl Elements {
         let ScanRange { start, end } = span.range.clone();
         let last = pairs.last().map(|(key, _)| key.clone()).filter(|_| !is_all);
         if self.is_empty() {
-            // A map is built from ordered pairs without a search for each.
             self.bytes += pairs.iter().map(|(key, value)| key.len() + value.len() + ROW_BYTES).sum::<usize>();
-            self.rows = pairs.into_iter().map(|(key, value)| (key, Row { value, is_changed: false })).collect();
+            self.page = pairs;
+            if span.is_reverse {
+                self.page.reverse();
+            }
         } else {
             pairs.into_iter().for_each(|(key, value)| self.learn(key, Some(value)));
         }
@@ -207,6 +234,7 @@ impl Elements {
 
     /// Removes what is known of one key, and returns its change.
     fn forget(&mut self, key: &Bytes) -> Option<Change> {
+        self.spread_page();
         let change = match self.rows.remove(key) {
             Some(row) => row.is_changed.then_some(Some(row.value)),
             None => (self.absent.remove(key) == Some(true)).then_some(None),
@@ -266,7 +294,7 @@ mod tests {
 
     fn read(elements: &mut Elements, store: &BTreeMap<Bytes, Bytes>, span: &Span) -> Vec<Pair> {
         loop {
-            match elements.of_span(span) {
+            match elements.of_span(span, |key, value| (key.clone(), value.clone())) {
                 Ok(found) => break found,
                 Err(unread) => {
                     let ScanRange { start, end } = unread.range.clone();
@@ -329,6 +357,9 @@ mod tests {
                 }
                 expected.truncate(span.count);
                 assert_eq!(found, expected, "{span:?}");
+                for key in (0..50).map(key) {
+                    assert!(elements.get(&key).is_none_or(|known| known == rows.get(&key)), "{key:?}");
+                }
             }
             let bytes = |mutation: Mutation| match mutation.write {
                 nokv_client::Write::Put(value) => mutation.key.len() + value.len(),

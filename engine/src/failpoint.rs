@@ -65,6 +65,7 @@ names! {
     KEEP_THREE_MEMBERS = "keep three members of placement",
     LEASE_TOO_LONG = "lease too long",
     LOCKING_READS_KEEP_MAX_TS = "locking reads leave max_ts unchanged",
+    LOSE_INLINE_VALUE = "commit a lock without its longer inline value",
     LOSE_OVERLAPPED_ROLLBACK = "lose a rollback mark under a commit",
     MERGE_IN_ANY_EPOCH = "merge in any epoch of the target",
     MERGE_WITHOUT_SOURCE = "merge without waiting for the source",

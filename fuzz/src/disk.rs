@@ -85,7 +85,17 @@ pub fn record_examples() -> Vec<Vec<u8>> {
     let younger = holder(LockKind::Pessimistic, 2);
     let length = u8::try_from(younger.len()).unwrap_or_default();
     let shared = [holder(LockKind::Lock, 1), vec![7, length + 1, length], younger, vec![8, 0]].concat();
-    vec![shared, lock.encode(), plain.encode(), primary.encode(), record.encode(), rollback.encode(), raw.encode()]
+    let long = WriteRecord { short_value: Some(&[7; 256]), ..record }.encode();
+    vec![
+        shared,
+        lock.encode(),
+        plain.encode(),
+        primary.encode(),
+        record.encode(),
+        long,
+        rollback.encode(),
+        raw.encode(),
+    ]
 }
 
 /// Values of spaces, and the records of their directory: a decoded one encodes to the same bytes.

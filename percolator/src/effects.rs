@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::fail_point;
-use nokv_engine::failpoint::{self, LOSE_OVERLAPPED_ROLLBACK};
+use nokv_engine::failpoint::{self, LOSE_INLINE_VALUE, LOSE_OVERLAPPED_ROLLBACK};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::holders::OwnLock;
@@ -65,6 +65,9 @@ pub(crate) fn commit_lock<V: ReadView>(
         lock.start_ts
     );
     let mut record = WriteRecord::commit(kind, lock.start_ts, lock.short_value.as_deref());
+    if failpoint::is_on(LOSE_INLINE_VALUE) {
+        record.short_value.take_if(|value| value.len() > crate::SHORT_VALUE_BYTES_MAX);
+    }
     let versioned = key.append_ts(commit_ts);
     if known.may_reach(key, commit_ts)
         && let Some(there) = view.get(Cf::Write, &versioned)?

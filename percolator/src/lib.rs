@@ -111,5 +111,8 @@ pub use versions::{Found, cached_value, newest_commit};
 pub use wait_for::WaitFor;
 pub use write_record::{WriteKind, WriteRecord};
 
-/// Values up to this size are kept within lock and write records; larger ones in `Cf::Default`.
+/// Values up to this size are always kept within lock and write records. Releases before 0.4 read no longer ones there.
 pub const SHORT_VALUE_BYTES_MAX: usize = 255;
+
+/// The longest value that a lock or write record can hold; larger ones are always in `Cf::Default`.
+pub const INLINE_VALUE_BYTES_MAX: usize = 2 << 10;

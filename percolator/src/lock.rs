@@ -15,7 +15,7 @@
 use bytes::Bytes;
 
 use crate::field_codec::{FieldReader, head, put_chunk, put_field, put_varint};
-use crate::{Error, Key, Result, SHORT_VALUE_BYTES_MAX, Timestamp};
+use crate::{Error, INLINE_VALUE_BYTES_MAX, Key, Result, Timestamp};
 
 pub(crate) const WHAT: &str = "lock record";
 const TAG_SHORT_VALUE: u8 = 1;
@@ -64,7 +64,7 @@ pub struct Lock {
     pub txn_size: u64,
     /// The transaction commits at this timestamp or later; zero = it did not agree to be pushed.
     pub min_commit_ts: Timestamp,
-    /// A put's value, if it is at most [`SHORT_VALUE_BYTES_MAX`] long; a longer one is in `Cf::Default`.
+    /// A put's value, unless it is in `Cf::Default`; at most [`INLINE_VALUE_BYTES_MAX`] long.
     pub short_value: Option<Bytes>,
     /// Set for async commit: the transaction is committed as soon as all its keys are locked, at the largest of their
     /// bounds. On the primary it names all other keys (user keys); elsewhere it is empty.
@@ -141,7 +141,7 @@ impl Lock {
             match tag {
                 TAG_SHORT_VALUE => {
                     let value = content.remaining();
-                    if value.len() > SHORT_VALUE_BYTES_MAX || kind != LockKind::Put {
+                    if value.len() > INLINE_VALUE_BYTES_MAX || kind != LockKind::Put {
                         return Err(Error::Corrupt { what: WHAT });
                     }
                     lock.short_value = Some(record.slice_ref(value));
@@ -308,7 +308,7 @@ mod tests {
                 Just(LockKind::Pessimistic)
             ],
             primary in any::<Vec<u8>>(),
-            value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..=SHORT_VALUE_BYTES_MAX)),
+            value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..=INLINE_VALUE_BYTES_MAX)),
             numbers: (u64, u64, u64, u64, u64),
             others in proptest::option::of(proptest::collection::vec(any::<Vec<u8>>(), 0..4)),
         ) {

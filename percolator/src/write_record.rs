@@ -9,7 +9,7 @@
 //! ```
 
 use crate::field_codec::{FieldReader, head, put_field};
-use crate::{Error, Result, SHORT_VALUE_BYTES_MAX, Timestamp};
+use crate::{Error, INLINE_VALUE_BYTES_MAX, Result, Timestamp};
 
 const WHAT: &str = "write record";
 const TAG_SHORT_VALUE: u8 = 1;
@@ -41,7 +41,7 @@ pub struct WriteRecord<'a> {
     pub kind: WriteKind,
     /// The transaction that wrote this record; its large value is in `Cf::Default` at this timestamp.
     pub start_ts: Timestamp,
-    /// A put's value, if at most [`SHORT_VALUE_BYTES_MAX`] long.
+    /// A put's value, unless it is in `Cf::Default`; at most [`INLINE_VALUE_BYTES_MAX`] long.
     pub short_value: Option<&'a [u8]>,
     /// True if the transaction that *started* at this record's timestamp is rolled back as well.
     pub has_overlapped_rollback: bool,
@@ -90,7 +90,7 @@ impl<'a> WriteRecord<'a> {
             match tag {
                 TAG_SHORT_VALUE => {
                     let value = content.remaining();
-                    if value.len() > SHORT_VALUE_BYTES_MAX || kind != WriteKind::Put {
+                    if value.len() > INLINE_VALUE_BYTES_MAX || kind != WriteKind::Put {
                         return Err(Error::Corrupt { what: WHAT });
                     }
                     decoded.short_value = Some(value);
@@ -158,6 +158,8 @@ mod tests {
         }
         assert!(WriteRecord::decode(&[&good[..], &[1, 1, b'v']].concat()).is_err(), "a rollback mark has no value");
         assert!(WriteRecord::decode(&[&good[..], &[2, 1, 0]].concat()).is_err(), "a flag has no content");
+        let too_long = WriteRecord::commit(WriteKind::Put, Timestamp(9), Some(&[0; INLINE_VALUE_BYTES_MAX + 1]));
+        assert!(WriteRecord::decode(&too_long.encode()).is_err());
     }
 
     proptest! {
@@ -167,7 +169,7 @@ mod tests {
                 Just(WriteKind::Put), Just(WriteKind::Delete), Just(WriteKind::Lock), Just(WriteKind::Rollback)
             ],
             start: u64,
-            value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..=SHORT_VALUE_BYTES_MAX)),
+            value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..=INLINE_VALUE_BYTES_MAX)),
             has_overlapped_rollback: bool,
         ) {
             let record = WriteRecord {

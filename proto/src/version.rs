@@ -93,6 +93,8 @@ features! {
     Histories = (0, 4, "tracking histories"),
     /// The service `nokvpb.LogExport`, and the records that one store forwards to another in a restore.
     LogShares = (0, 4, "sharing the log backup among the stores"),
+    /// Values of more than 255 bytes within lock and commit records.
+    InlineValues = (0, 4, "storing longer values in commit records"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 158] = [
+pub const MUTATIONS: [Mutation; 159] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -75,6 +75,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(failpoint::RELEASE_ALL_HOLDERS, "percolator: shared locks", 12),
     mutation(failpoint::OVERLOOK_OTHER_HOLDERS, "percolator: shared locks", 24),
     mutation(failpoint::ANSWER_UNWRITTEN_PUSH, "percolator: status", 200),
+    mutation(failpoint::LOSE_INLINE_VALUE, "percolator: effects", 60),
     mutation(failpoint::LOSE_OVERLAPPED_ROLLBACK, "percolator: effects", 200),
     mutation(failpoint::GC_VISIBLE_RECORDS, "percolator: garbage", 2_000),
     mutation(failpoint::READ_BELOW_SAFE_POINT, "server: executor", 2_000),

@@ -11,13 +11,13 @@ use super::{Salvage, write_if_full};
 use crate::{Bytes, Result};
 
 /// Copies the imported tables whose column family was lost with the manifest. Commit records and large values are
-/// recognized by their form; a record that could be either is dropped.
+/// recognized by their form; what could be either is a commit record, unless `has_value` finds otherwise.
 pub(super) fn copy_imported(damaged: &DamagedDatabase, engine: &RocksEngine) -> Result<()> {
     let mut batch = WriteBatch::new();
     damaged.read_imported(&mut |key, value| {
         let is_versioned = Key::split_ts(key).is_ok_and(|(key, _)| Key::decode_encoded(key).is_ok());
         match (is_versioned, WriteRecord::decode(value).is_ok(), value.len() > SHORT_VALUE_BYTES_MAX) {
-            (true, true, false) => batch.put(Cf::Write, key, value),
+            (true, true, _) => batch.put(Cf::Write, key, value),
             (true, false, true) => batch.put(Cf::Default, key, value),
             _ => {}
         }
@@ -55,12 +55,13 @@ impl Salvage {
         let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
         // The last key whose newest value, or deletion, has been seen; and the last one that was reported.
         let (mut decided, mut reported) = (Vec::new(), Vec::new());
-        let mut old_versions = 0_u64;
+        let (mut old_versions, mut inline_bytes) = (0_u64, 0);
         let mut cursor = view.walk(Cf::Write, KeyRange::ALL)?;
         cursor.seek_to_first()?;
         while let Some((versioned, record)) = cursor.item() {
             let ((key, commit_ts), record) = (Key::split_ts(versioned)?, WriteRecord::decode(record)?);
             newest = newest.max(commit_ts);
+            inline_bytes = record.short_value.map_or(0, <[u8]>::len).max(inline_bytes);
             let is_large = record.kind == WriteKind::Put && record.short_value.is_none();
             if is_large && !self.has_value(&view, key, record.start_ts, &mut batch)? {
                 // An older version may show instead: nothing has scanned this engine yet, so it has no gaps.
@@ -78,6 +79,7 @@ impl Salvage {
             write_if_full(&self.engine, &mut batch)?;
             cursor.next()?;
         }
+        self.require_release_for(inline_bytes)?;
         if old_versions > 0 {
             let cause = format!("unreadable values of old versions: {old_versions}");
             self.report.findings.push(Finding::new(Affected::Metadata(OLD_VERSIONS_LOST), cause));
@@ -90,6 +92,7 @@ impl Salvage {
     /// resolved as usual. Returns the highest timestamp.
     pub(super) fn repair_locks(&mut self) -> Result<Timestamp> {
         let (view, mut batch, mut newest) = (self.engine.view(), WriteBatch::new(), Timestamp::ZERO);
+        let mut inline_bytes = 0;
         let mut cursor = view.walk(Cf::Lock, KeyRange::ALL)?;
         cursor.seek_to_first()?;
         while let Some((key, record)) = cursor.item() {
@@ -97,6 +100,7 @@ impl Salvage {
             let mut kept = found.clone();
             for lock in found.locks() {
                 newest = newest.max(lock.start_ts).max(lock.for_update_ts).max(lock.min_commit_ts);
+                inline_bytes = lock.short_value.as_ref().map_or(0, Bytes::len).max(inline_bytes);
                 if has_ended(&view, key, lock.start_ts)? {
                     kept.take(lock.start_ts);
                 } else if lock.has_large_value() && !self.has_value(&view, key, lock.start_ts, &mut batch)? {
@@ -111,8 +115,17 @@ impl Salvage {
             write_if_full(&self.engine, &mut batch)?;
             cursor.next()?;
         }
+        self.require_release_for(inline_bytes)?;
         self.engine.write(&batch, false)?;
         Ok(newest)
+    }
+
+    /// Closes the new directory to releases that cannot read a record with a value of `inline_bytes`.
+    fn require_release_for(&self, inline_bytes: usize) -> Result<()> {
+        if inline_bytes > SHORT_VALUE_BYTES_MAX {
+            self.engine.require_release("0.4")?;
+        }
+        Ok(())
     }
 
     /// True if a large value was copied, or is copied by `batch` now.
@@ -122,6 +135,13 @@ impl Salvage {
             return Ok(true);
         }
         let value = self.damaged.get(Cf::Default, &key);
+        if value.is_none()
+            && self.damaged.losses().iter().any(|loss| matches!(loss, Loss::Manifest(_)))
+            && view.get(Cf::Write, &key)?.is_some_and(|record| record.len() > SHORT_VALUE_BYTES_MAX)
+        {
+            // It may be this value, which `copy_imported` has taken for a commit record.
+            batch.delete(Cf::Write, &key);
+        }
         Ok(value.inspect(|value| batch.put(Cf::Default, &key, value)).is_some())
     }
 }

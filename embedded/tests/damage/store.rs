@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use nokv_embedded::{Db, Error};
+use nokv_engine::{Cf, Engine as _, RocksEngine, RocksOptions, WriteBatch};
+use nokv_percolator::{Key, Timestamp, WriteKind, WriteRecord};
 
 use super::files::Files;
 use super::judge::{self, Outcome, Subject};
@@ -32,8 +34,10 @@ fn commit(db: &Db, step: usize, pairs: &mut Pairs) {
 /// Imports enough to be loaded as tables.
 fn import(db: &Db, pairs: &mut Pairs) {
     let (source, mut export) = (Db::in_memory().unwrap(), Vec::new());
-    for number in 0..11u8 {
-        let (key, value) = (format!("loaded {number:02}"), vec![number; 100_000]);
+    for number in 0..12u8 {
+        // The commit record of the first is as long as a large value.
+        let bytes = if number == 0 { 250 } else { 100_000 };
+        let (key, value) = (format!("loaded {number:02}"), vec![number; bytes]);
         source.put(&key, value.clone()).unwrap();
         pairs.insert(key.into(), value);
     }
@@ -138,6 +142,24 @@ fn a_checkpoint_whose_manifest_is_shortened_is_refused() {
         manifest.set_len(size as u64).unwrap();
         let opened = Db::open(&copy).map(drop);
         assert!(matches!(&opened, Err(Error::Corrupt(text)) if text.contains(name)), "{size}: {opened:?}");
+    }
+}
+
+#[test]
+fn a_salvaged_directory_with_longer_inline_values_requires_release_0_4() {
+    for bytes in [255, 256] {
+        let (folder, value, mut batch) = (tempfile::tempdir().unwrap(), vec![7; bytes], WriteBatch::new());
+        let [from, to] = ["data", "new"].map(|name| folder.path().join(name));
+        Db::open(&from).unwrap().close().unwrap();
+        let engine = RocksEngine::open_embedded(&from, &RocksOptions::default()).unwrap();
+        let record = WriteRecord::commit(WriteKind::Put, Timestamp(1), Some(&value));
+        batch.put(Cf::Write, &Key::encode(b"key").append_ts(Timestamp(2)), &record.encode());
+        engine.write(&batch, true).unwrap();
+        engine.close().unwrap();
+        drop(engine);
+        nokv_embedded::salvage(&from, &to).unwrap();
+        assert_eq!(std::fs::read_to_string(to.join("NOKV")).unwrap().contains("0.4"), bytes > 255);
+        assert_eq!(super::salvage::contents(&to).unwrap(), Pairs::from([(b"key".to_vec(), value)]));
     }
 }
 

@@ -12,7 +12,7 @@ fn cluster(flags: &[&str]) -> (Cluster, String) {
     let mut cluster = Cluster::new();
     (0..3).for_each(|_| cluster.add(flags));
     cluster.until_healthy();
-    until("a write", || succeed(cluster.run(1, &["put", "key", &"v".repeat(300)])));
+    until("a write", || succeed(cluster.run(1, &["put", "key", &"v".repeat(3_000)])));
     let region = until_checked(&cluster, "consistent")["region_id"].to_string();
     (cluster, region)
 }

@@ -54,7 +54,7 @@ pub use large_values::LargeValues;
 pub use mvcc_by_key::{MvccByKey, MvccInfo, MvccWrite};
 pub use pessimistic_lock::{CloseSharedLocks, LockMode, PessimisticLock};
 pub use pessimistic_rollback::PessimisticRollback;
-pub use prewrite::{CommitBy, LockConstraints, Prewrite, PrewriteReply};
+pub use prewrite::{CommitBy, InlineValues, LockConstraints, Prewrite, PrewriteReply};
 pub use resolve_lock::{FindTxnLocks, FindTxnLocksReply, ResolveLock};
 pub use scan::{OpenScan, Pair, Scan, ScanReply};
 pub use scan_lock::{ScanLock, ScanLockReply};

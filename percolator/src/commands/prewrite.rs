@@ -14,8 +14,9 @@ use nokv_engine::{Cf, ReadView, WriteBatch};
 use crate::effects::{put_lock, user_key};
 use crate::versions::{TxnRecord, Versions, find_change, find_txn_record};
 use crate::{
-    Assertion, AssertionLevel, ConflictReason, Holders, Key, KeyError, KeyGuard, KnownRecords, Lock, LockKind,
-    Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
+    Assertion, AssertionLevel, ConflictReason, Holders, INLINE_VALUE_BYTES_MAX, Key, KeyError, KeyGuard, KnownRecords,
+    Lock, LockKind, Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind,
+    WriteRecord,
 };
 
 /// Size of the errors at which the check of further keys ends: each error may name a long primary, and a client that
@@ -66,6 +67,23 @@ pub enum CommitBy {
     /// If one of them is locked by the transaction already, an earlier try went otherwise, and this one follows it: two
     /// phases.
     OnePhase,
+}
+
+/// The longest values that a prewrite keeps within its records. Each saves an insert, and a lookup for its readers.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InlineValues {
+    one_phase_bytes: usize,
+    /// The value of a lock is replicated again with its commit, and locks are kept in memory. So this limit is lower,
+    /// and does not apply to two-phase commits, which may have any number of keys.
+    async_commit_bytes: usize,
+}
+
+impl InlineValues {
+    /// What every release can read.
+    pub const SHORT: Self = Self { one_phase_bytes: SHORT_VALUE_BYTES_MAX, async_commit_bytes: SHORT_VALUE_BYTES_MAX };
+    /// What releases from 0.4 on can read.
+    pub const LONG: Self = Self { one_phase_bytes: INLINE_VALUE_BYTES_MAX, async_commit_bytes: 512 };
 }
 
 /// Result of a prewrite.
@@ -121,6 +139,21 @@ impl Prewrite {
         known: KnownRecords<'_>,
         constraints: &LockConstraints,
     ) -> Result<Outcome<PrewriteReply>> {
+        self.execute_inlining(view, known, constraints, InlineValues::SHORT)
+    }
+
+    /// As [`Prewrite::execute_constrained`], with other limits for the values within records.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    #[doc(hidden)]
+    pub fn execute_inlining<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        constraints: &LockConstraints,
+        inline: InlineValues,
+    ) -> Result<Outcome<PrewriteReply>> {
         let mut findings = Vec::with_capacity(self.mutations.len());
         let mut reply = PrewriteReply::default();
         let mut error_bytes = 0;
@@ -140,11 +173,11 @@ impl Prewrite {
         if !reply.errors.is_empty() {
             return Ok(Outcome::unchanged(reply));
         }
-        Ok(self.write(&findings))
+        Ok(self.write(&findings, inline))
     }
 
     /// The writes for keys that were all found without a conflict.
-    fn write(&self, findings: &[(&Mutation, Finding)]) -> Outcome<PrewriteReply> {
+    fn write(&self, findings: &[(&Mutation, Finding)], inline: InlineValues) -> Outcome<PrewriteReply> {
         let (mut batch, mut reply) = (WriteBatch::new(), PrewriteReply::default());
         // A bound beyond the one that was chosen may have been promised to readers: then it takes two phases.
         let is_free = |finding: &Finding| match finding {
@@ -172,12 +205,12 @@ impl Prewrite {
                     if held.is_some() {
                         batch.delete(Cf::Lock, mutation.key.as_encoded());
                     }
-                    self.commit_now(&mut batch, mutation, *mark_at_bound);
+                    self.commit_now(&mut batch, mutation, *mark_at_bound, inline);
                 }
                 Finding::Free { .. } if mutation.op == MutationOp::CheckNotExists && !checks_count => {}
                 Finding::Free { held, .. } => {
                     is_async &= matches!(self.commit_by, CommitBy::Async { .. });
-                    self.claim(&mut batch, mutation, held.as_ref());
+                    self.claim(&mut batch, mutation, held.as_ref(), inline);
                     let promised = held.as_ref().map_or(Timestamp::ZERO, |held| held.min_commit_ts);
                     reply.min_commit_ts = reply.min_commit_ts.max(self.bound()).max(promised);
                 }
@@ -197,7 +230,7 @@ impl Prewrite {
     pub fn commit_where_nothing_is(&self) -> (WriteBatch, Timestamp) {
         let mut batch = WriteBatch::new();
         for mutation in &self.mutations {
-            self.commit_now(&mut batch, mutation, false);
+            self.commit_now(&mut batch, mutation, false, InlineValues::SHORT);
         }
         (batch, self.bound())
     }
@@ -384,7 +417,7 @@ impl Prewrite {
     }
 
     /// Writes the exclusive lock, in place of the pessimistic one that is `held`, if there is one.
-    fn claim(&self, batch: &mut WriteBatch, mutation: &Mutation, held: Option<&Lock>) {
+    fn claim(&self, batch: &mut WriteBatch, mutation: &Mutation, held: Option<&Lock>, inline: InlineValues) {
         let kind = match mutation.op {
             MutationOp::Put(_) | MutationOp::Insert(_) => LockKind::Put,
             MutationOp::Delete => LockKind::Delete,
@@ -396,7 +429,8 @@ impl Prewrite {
             CommitBy::Async { .. } => Some(Vec::new()),
             CommitBy::TwoPhases | CommitBy::OnePhase => None,
         };
-        let short_value = self.lay_down(batch, mutation).cloned();
+        let bytes_max = if async_commit.is_some() { inline.async_commit_bytes } else { SHORT_VALUE_BYTES_MAX };
+        let short_value = self.lay_down(batch, mutation, bytes_max).cloned();
         put_lock(batch, &mutation.key, &Lock { short_value, ..self.lock(kind, async_commit, held) });
     }
 
@@ -418,7 +452,7 @@ impl Prewrite {
     }
 
     /// Writes the commit record of a key that never had a lock.
-    fn commit_now(&self, batch: &mut WriteBatch, mutation: &Mutation, mark_at_bound: bool) {
+    fn commit_now(&self, batch: &mut WriteBatch, mutation: &Mutation, mark_at_bound: bool, inline: InlineValues) {
         let kind = match mutation.op {
             MutationOp::Put(_) | MutationOp::Insert(_) => WriteKind::Put,
             MutationOp::Delete => WriteKind::Delete,
@@ -426,16 +460,16 @@ impl Prewrite {
             MutationOp::CheckNotExists => return,
         };
         assert!(self.bound() > self.start_ts, "a transaction commits later than it begins, at {}", self.start_ts);
-        let short_value = self.lay_down(batch, mutation).map(|value| &value[..]);
+        let short_value = self.lay_down(batch, mutation, inline.one_phase_bytes).map(|value| &value[..]);
         let mut record = WriteRecord::commit(kind, self.start_ts, short_value);
         record.has_overlapped_rollback = mark_at_bound;
         batch.put(Cf::Write, &mutation.key.append_ts(self.bound()), &record.encode());
     }
 
-    /// Writes the value if it is too large for a record, else returns it for the record.
-    fn lay_down<'m>(&self, batch: &mut WriteBatch, mutation: &'m Mutation) -> Option<&'m Bytes> {
+    /// Writes the value if it is longer than `bytes_max`, else returns it for the record.
+    fn lay_down<'m>(&self, batch: &mut WriteBatch, mutation: &'m Mutation, bytes_max: usize) -> Option<&'m Bytes> {
         let value = mutation.op.value()?;
-        if value.len() <= SHORT_VALUE_BYTES_MAX {
+        if value.len() <= bytes_max {
             return Some(value);
         }
         batch.put(Cf::Default, &mutation.key.append_ts(self.start_ts), value);

@@ -25,6 +25,8 @@ use visit::check_visit;
 
 /// In order; one is another's prefix, one fills its group.
 const KEYS: [&str; 4] = ["a", "ab", "abcdefgh", "b"];
+/// Lengths of values on both sides of each limit for values within records.
+const AT_LIMITS: [usize; 6] = [255, 256, 512, 513, 2_048, 2_049];
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -112,7 +114,7 @@ fn now() -> impl Strategy<Value = Timestamp> {
 }
 
 fn wish() -> impl Strategy<Value = Wish> {
-    let value = || (any::<u8>(), prop_oneof![3 => 0usize..3, 1 => 254usize..258]);
+    let value = || (any::<u8>(), prop_oneof![2 => 0usize..3, 1 => select(&AT_LIMITS[..])]);
     let op = prop_oneof![
         4 => value().prop_map(|(byte, len)| MutationOp::Put(vec![byte; len].into())),
         2 => Just(MutationOp::Delete),
@@ -131,14 +133,16 @@ fn claim() -> impl Strategy<Value = Claim> {
         1 => Just(CommitBy::OnePhase),
         1 => some_keys().prop_map(|keys| CommitBy::Async { secondaries: keys.into_iter().map(Into::into).collect() }),
     ];
-    (start_ts(), any_key(), 0u64..5, or_zero(any_ts()), commit_by, vec(wish(), 0..5)).prop_map(
-        |(start_ts, primary, ttl_ms, min_commit_ts, commit_by, wishes)| Claim {
+    let inline = prop_oneof![1 => Just(InlineValues::SHORT), 3 => Just(InlineValues::LONG)];
+    (start_ts(), any_key(), 0u64..5, or_zero(any_ts()), commit_by, vec(wish(), 0..5), inline).prop_map(
+        |(start_ts, primary, ttl_ms, min_commit_ts, commit_by, wishes, inline)| Claim {
             start_ts,
             primary,
             ttl_ms,
             min_commit_ts,
             commit_by,
             wishes,
+            inline,
         },
     )
 }
@@ -216,8 +220,8 @@ fn past() -> impl Strategy<Value = Vec<Step>> {
                 };
                 let wishes =
                     users.into_iter().map(|key| Wish { key, op: op.clone(), assertion: Assertion::None }).collect();
-                let (min_commit_ts, commit_by) = (Timestamp::ZERO, CommitBy::TwoPhases);
-                let claim = Claim { start_ts, primary: "a", ttl_ms: 1, min_commit_ts, commit_by, wishes };
+                let (min_commit_ts, commit_by, inline) = (Timestamp::ZERO, CommitBy::TwoPhases, InlineValues::SHORT);
+                let claim = Claim { start_ts, primary: "a", ttl_ms: 1, min_commit_ts, commit_by, wishes, inline };
                 Step::Write(claim, commit_ts)
             })
             .collect()
@@ -255,7 +259,8 @@ impl Twins {
             commit_by: claim.commit_by.clone(),
             assertion_level: AssertionLevel::Strict,
         };
-        let outcome = command.execute(&self.engine.view()).unwrap();
+        let (view, constraints) = (self.engine.view(), LockConstraints::new());
+        let outcome = command.execute_inlining(&view, KnownRecords::NONE, &constraints, claim.inline).unwrap();
         assert!(outcome.reply.errors.is_empty() || outcome.batch.is_empty());
         assert_eq!(self.apply(outcome), self.model.prewrite(claim));
     }
@@ -323,6 +328,9 @@ impl Twins {
             assert_eq!(scan.execute(&view).unwrap(), ScanReply { pairs: expected.clone(), resume_at: None });
             self.read_in_pieces(&scan, &expected);
             check_visit(&view, &scan, &expected);
+            let (scan, mut expected) = (Scan { key_only: true, ..scan }, expected);
+            expected.iter_mut().filter_map(|pair| pair.result.as_mut().ok()).for_each(|found| found.value.clear());
+            assert_eq!(scan.execute(&view).unwrap().pairs, expected);
         }
     }
 
@@ -338,6 +346,7 @@ impl Twins {
                 ..scan.clone()
             };
             let mut reply = piece.execute(&self.engine.view()).unwrap();
+            assert!(reply.pairs.iter().rev().skip(1).all(|pair| pair.bytes() == 0), "{reply:?}");
             pairs.append(&mut reply.pairs);
             let Some(next) = reply.resume_at else { break };
             *if scan.reverse { &mut end } else { &mut start } = next.as_encoded().to_vec();
@@ -453,6 +462,27 @@ impl Twins {
             }
         }
         assert!(before.rolled_back.is_subset(&self.model.rolled_back), "a mark was lost");
+    }
+}
+
+#[test]
+#[cfg(feature = "failpoints")]
+fn a_commit_that_loses_an_inline_value_differs_from_the_model() {
+    let claim = Claim {
+        start_ts: Timestamp(1),
+        primary: "a",
+        ttl_ms: 1,
+        min_commit_ts: Timestamp::ZERO,
+        commit_by: CommitBy::Async { secondaries: Vec::new() },
+        wishes: vec![Wish { key: "a", op: MutationOp::Put(vec![7; 256].into()), assertion: Assertion::None }],
+        inline: InlineValues::LONG,
+    };
+    for mistake in [Some(failpoint::LOSE_INLINE_VALUE), None] {
+        failpoint::set(mistake);
+        let mut twins = Twins::default();
+        twins.prewrite(&claim);
+        twins.commit(&["a"].into(), claim.start_ts, Timestamp(2));
+        assert_eq!(stored::read(&twins.engine) == stored::expected(&twins.model), mistake.is_none());
     }
 }
 

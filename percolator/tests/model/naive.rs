@@ -25,12 +25,15 @@ pub struct Held {
     pub min_commit_ts: Timestamp,
     /// The other keys, for async commit.
     pub async_commit: Option<Vec<Bytes>>,
+    /// A longer value is stored apart from its record.
+    pub inline_bytes_max: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
     pub start_ts: Timestamp,
     pub change: Change,
+    pub inline_bytes_max: usize,
 }
 
 /// All there is to know of a region.
@@ -58,6 +61,7 @@ pub struct Claim {
     pub min_commit_ts: Timestamp,
     pub commit_by: CommitBy,
     pub wishes: Vec<Wish>,
+    pub inline: InlineValues,
 }
 
 fn bytes(key: UserKey) -> Bytes {
@@ -183,8 +187,14 @@ impl Model {
             };
             if check == Ok(true) {
                 let Claim { start_ts, primary, ttl_ms, .. } = *claim;
+                let inline_bytes_max = match (claim.inline, &claim.commit_by) {
+                    (InlineValues::LONG, _) if one_phase => 2_048,
+                    (InlineValues::LONG, CommitBy::Async { .. }) => 512,
+                    _ => 255,
+                };
                 if one_phase {
-                    let before = self.versions.entry(wish.key).or_default().insert(bound, Version { start_ts, change });
+                    let version = Version { start_ts, change, inline_bytes_max };
+                    let before = self.versions.entry(wish.key).or_default().insert(bound, version);
                     assert_eq!(before, None, "a commit was overwritten");
                     continue;
                 }
@@ -195,7 +205,8 @@ impl Model {
                 };
                 let bounded = async_commit.is_some() || claim.min_commit_ts != Timestamp::ZERO;
                 let min_commit_ts = if bounded { bound } else { Timestamp::ZERO };
-                self.locks.insert(wish.key, Held { start_ts, change, primary, ttl_ms, min_commit_ts, async_commit });
+                let held = Held { start_ts, change, primary, ttl_ms, min_commit_ts, async_commit, inline_bytes_max };
+                self.locks.insert(wish.key, held);
             }
         }
         let mut reply = PrewriteReply::default();
@@ -262,7 +273,7 @@ impl Model {
 
     fn commit_lock(&mut self, key: UserKey, commit_ts: Timestamp) {
         let lock = self.locks.remove(key).expect("looked up before");
-        let version = Version { start_ts: lock.start_ts, change: lock.change };
+        let version = Version { start_ts: lock.start_ts, change: lock.change, inline_bytes_max: lock.inline_bytes_max };
         let replaced = self.versions.entry(key).or_default().insert(commit_ts, version);
         assert_eq!(replaced, None, "a commit was overwritten");
     }

@@ -28,9 +28,9 @@ pub fn read(engine: &impl Engine) -> Stored {
 }
 
 /// Splits a change into its record's value and its large value.
-fn split(change: &Change) -> (Option<&Bytes>, Option<&Bytes>) {
+fn split(change: &Change, inline_bytes_max: usize) -> (Option<&Bytes>, Option<&Bytes>) {
     match change {
-        Change::Put(value) if value.len() <= SHORT_VALUE_BYTES_MAX => (Some(value), None),
+        Change::Put(value) if value.len() <= inline_bytes_max => (Some(value), None),
         Change::Put(value) => (None, Some(value)),
         _ => (None, None),
     }
@@ -46,7 +46,7 @@ pub fn expected(model: &Model) -> Stored {
     };
     for (user, held) in &model.locks {
         let key = Key::encode(user.as_bytes());
-        let (short, large) = split(&held.change);
+        let (short, large) = split(&held.change, held.inline_bytes_max);
         let lock = Lock {
             kind: held.kind(),
             primary: held.primary.into(),
@@ -73,7 +73,7 @@ pub fn expected(model: &Model) -> Stored {
                 Change::Delete => WriteKind::Delete,
                 Change::Lock => WriteKind::Lock,
             };
-            let (short, large) = split(&version.change);
+            let (short, large) = split(&version.change, version.inline_bytes_max);
             let mut record = WriteRecord::commit(kind, version.start_ts, short.map(|value| &value[..]));
             record.has_overlapped_rollback = model.rolled_back.contains(&(user, *commit_ts));
             stored.insert((Cf::Write, key.append_ts(*commit_ts)), record.encode());

@@ -59,7 +59,7 @@
 //! | `error.rs` | why there is no answer |
 //! | `tests/` | a store in memory: `order`, `bounds`, `latches`, `in_memory_locks`, `gc`, `counted`, |
 //! | | `delete_range`, `destroy_range`, `full_disk`, `known_records`, `lock_waits`, `marks`, `raw_endings`, |
-//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, |
+//! | | `safe_point`, `unlocked_reads`, `activity`, `stages`, `long_reads`, `memory_pressure`, `inline_values`, |
 //! | | `commit_order`, `held_commits`, `hidden`, `hot_keys`, `pending_view`, `standby`, `standby_model` |
 //!
 //! What was read or is about to be written is counted at its region (`nokv_raftstore::RegionLoad`), right where it is.

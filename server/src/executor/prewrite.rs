@@ -16,9 +16,10 @@
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, InMemoryLockGuard, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo, LockKind, Outcome,
-    Prewrite, PrewriteReply, Timestamp,
+    CommitBy, InMemoryLockGuard, InlineValues, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo,
+    LockKind, Outcome, Prewrite, PrewriteReply, Timestamp,
 };
+use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RequestContext};
 use tokio::time::Instant;
 
@@ -146,7 +147,9 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
             command.mutations.iter_mut().for_each(|mutation| mutation.guard = guard);
         }
         self.bound = bound;
-        let outcome = executor.checked(command.execute_constrained(&basis.view, known, constraints))?;
+        let is_upgraded = executor.raftstore.cluster_version().get().enables(Feature::InlineValues);
+        let inline = if is_upgraded { InlineValues::LONG } else { InlineValues::SHORT };
+        let outcome = executor.checked(command.execute_inlining(&basis.view, known, constraints, inline))?;
         if !outcome.batch.is_empty() && bound.is_none() && max_commit_ts.is_zero() {
             return Err(ExecuteError::ClockUnknown { region: basis.leadership.region });
         }

@@ -287,9 +287,10 @@ impl Workloads {
     }
 }
 
-/// The text of a value: its number and, sometimes, enough padding to be stored apart from its record.
+/// The text of a value: its number and, sometimes, padding on either side of each limit for inline values.
 pub(crate) fn value_of(number: u64, random: &mut Random) -> String {
     let padding = if random.chance(150) { random.index(700) } else { 0 };
+    let padding = if padding < 670 { padding } else { nokv_percolator::INLINE_VALUE_BYTES_MAX + padding - 690 };
     format!("{number}:{}", "x".repeat(padding))
 }
 

@@ -13,6 +13,7 @@ mod held_commits;
 mod hidden;
 mod hot_keys;
 mod in_memory_locks;
+mod inline_values;
 mod known_records;
 mod latches;
 mod lock_waits;

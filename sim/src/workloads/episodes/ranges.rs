@@ -42,8 +42,8 @@ impl Program {
         let [start, middle, end] = *random.pick(&RANGES)?;
         let mut prefixes = [start, middle, random.pick(&OUTSIDE)?, random.pick(&OUTSIDE)?];
         random.shuffle(&mut prefixes);
-        // Most values are too long to lie within their records.
-        let value = format!("{id}:{}", "x".repeat(if random.chance(750) { 300 } else { 0 }));
+        // Most values are too long to lie within their locks.
+        let value = format!("{id}:{}", "x".repeat(if random.chance(750) { 600 } else { 0 }));
         let keys: Vec<String> =
             prefixes.iter().zip('a'..).map(|(prefix, last)| format!("{prefix}{id}{last}")).collect();
         let pairs: Vec<_> = keys.iter().map(|key| (key.clone(), value.clone())).collect();

@@ -16,6 +16,7 @@
 //! earlier leaders may have read, by a fresh timestamp of the oracle.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -237,19 +238,20 @@ impl InMemoryLock {
 
 impl Drop for InMemoryLockGuard {
     fn drop(&mut self) {
-        let mut released = Vec::with_capacity(self.keys.len());
+        let (count, mut waiting) = (self.keys.len(), Vec::new());
         let mut locks = self.shared.locks.lock();
-        for key in &self.keys {
-            let Some(of_key) = locks.get_mut(key) else { continue };
-            released.extend(of_key.extract_if(.., |lock| Arc::ptr_eq(&lock.prewrite, &self.owner)));
-            if of_key.is_empty() {
-                locks.remove(key);
+        for key in self.keys.drain(..) {
+            let Entry::Occupied(mut of_key) = locks.entry(key) else { continue };
+            let own = of_key.get_mut().extract_if(.., |lock| Arc::ptr_eq(&lock.prewrite, &self.owner));
+            waiting.extend(own.flat_map(|lock| lock.waiting));
+            if of_key.get().is_empty() {
+                of_key.remove();
             }
         }
-        self.shared.lock_count.fetch_sub(self.keys.len(), Ordering::SeqCst);
+        self.shared.lock_count.fetch_sub(count, Ordering::SeqCst);
         drop(locks);
         // Dropping the senders wakes who waits, outside of the mutex.
-        drop(released);
+        drop(waiting);
     }
 }
 

@@ -240,6 +240,9 @@ impl<E: Engine> Executor<E> {
     /// Keeps the requests that `rollback` undoes from taking the locks that they wait for. Nobody would release those,
     /// and on expiry each could pass to the next request that was given up.
     pub(crate) fn cancel_waits(&self, rollback: &PessimisticRollback) {
+        if self.lock_waits.count.load(Ordering::SeqCst) == 0 {
+            return;
+        }
         let mut queue = self.lock_waits.queue.lock();
         for ((key, _), entry) in queue.iter_mut().filter(|(_, entry)| entry.txn == rollback.start_ts) {
             if rollback.keys.is_empty() || rollback.keys.iter().any(|it| *key == it.as_encoded()) {

@@ -13,6 +13,7 @@
 //!    takes its view, so every earlier write is in one of them, or in both.
 //! 4. A command without effects is answered only once the writes that it has read are applied.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -229,11 +230,11 @@ impl Pipelined for Place {
 impl Drop for Place {
     fn drop(&mut self) {
         let mut queues = self.table.queues.lock();
-        for key in &self.keys {
-            let Some(queue) = queues.get_mut(key) else { continue };
-            self.leave(queue);
-            if queue.writes.is_empty() {
-                queues.remove(key);
+        for key in std::mem::take(&mut self.keys) {
+            let Entry::Occupied(mut queue) = queues.entry(key) else { continue };
+            self.leave(queue.get_mut());
+            if queue.get().writes.is_empty() {
+                queue.remove();
             }
         }
         drop(queues);

@@ -59,6 +59,13 @@ impl Client {
         let mut waiting = Vec::new();
         let mut outcome = Ok(());
         self.batch(items, budget, &mut waiting).await?;
+        // A single batch needs no set of futures, which would allocate three times and wake the task once more.
+        while waiting.len() == 1
+            && let Some(batch) = waiting.pop()
+        {
+            let Step::Again(items, budget) = Box::pin(send(batch)).await? else { return Ok(()) };
+            self.batch(items, &budget, &mut waiting).await?;
+        }
         let mut under_way = FuturesUnordered::new();
         loop {
             while under_way.len() < self.inner.options.concurrency.max(1) {

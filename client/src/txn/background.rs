@@ -13,6 +13,7 @@ use crate::error::Result;
 /// The background tasks of one client.
 #[derive(Debug)]
 pub(crate) struct Background {
+    /// Notifies only when it falls to zero: a notification takes eight mutexes.
     running: watch::Sender<usize>,
     slots: Arc<Semaphore>,
     failures: Arc<AtomicU64>,
@@ -23,7 +24,10 @@ struct Running(watch::Sender<usize>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.send_modify(|running| *running -= 1);
+        self.0.send_if_modified(|running| {
+            *running -= 1;
+            *running == 0
+        });
     }
 }
 
@@ -79,7 +83,10 @@ impl Background {
     }
 
     fn count(&self) -> Running {
-        self.running.send_modify(|running| *running += 1);
+        self.running.send_if_modified(|running| {
+            *running += 1;
+            false
+        });
         Running(self.running.clone())
     }
 }

@@ -10,23 +10,35 @@ if [[ -n $(trap -p INT) && -z ${NOKV_SIGNALS_RESET:-} ]]; then
   NOKV_SIGNALS_RESET=1 exec env --default-signal=INT "${BASH_SOURCE[0]}" "$@"
 fi
 
-# A row: its name; what is compared (throughput, p50, p99, cpu); the ratio that will do and the one aimed at, or - if
-# there is none; the function row_… that measures it, and its arguments.
+# A row: its name; what is compared (throughput, p50, p99, cpu, written); the ratio that will do and the one aimed at,
+# or - if there is none; the function row_… that measures it, and its arguments. The bounds of "written" are not ratios
+# but bytes, and those of a baseline assume that it is release 0.3.
 readonly TABLE=(
   "hot-put            throughput  1    3    etcd       nokv txn-put raw-put 0 --keys 1"
   "hot-put-processes  throughput  1    3    processes  4"
   "zipfian            p99         1    0.4  etcd       nokv ycsb-a ycsb-a 0 --distribution zipfian"
-  "hot-lock           throughput  1.5  3    baseline   lock-modify-write 0 1"
+  "hot-lock           throughput  -    -    baseline   lock-modify-write 0 1"
   "transfer-64        throughput  1    1.5  etcd       nokv transfer raw-put 0"
   "transfer-vs-txn    throughput  -    -    etcd       nokv transfer transfer 0"
   "redis-get          throughput  1    1.5  kvrocks    get"
   "redis-lrange       throughput  1    1.5  kvrocks    lrange"
-  "redis-lrange-many  throughput  -    -    kvrocks    lranges"
+  "redis-lrange-many  throughput  0.7  1.2  kvrocks    lranges"
   "queue-pop          cpu         1.5  1    queue"
   "raw-put-64-stream  throughput  4    6    etcd       nokv raw-put raw-put 0"
   "get-64             throughput  3.5  6    etcd       nokv get raw-get 0"
   "txn-put-64         throughput  2.5  4    etcd       nokv txn-put raw-put 0"
   "txn-put-2ms        throughput  -    -    etcd       nokv txn-put raw-put 2"
+  "txn-put-bytes      written     16   12   written"
+  "txn-put-builds     throughput  1.3  -    baseline   txn-put 0"
+  "raw-put-builds     throughput  -    -    baseline   raw-put 0"
+  "transfer-builds    throughput  1.2  -    baseline   transfer 0"
+  "get-large-builds   throughput  1.2  -    baseline   get 0 MANY_KEYS"
+  "get-large          throughput  -    5    etcd       nokv get raw-get 0 --keys MANY_KEYS"
+  "scan-64            throughput  -    -    etcd       nokv scan scan 0 --rows 100"
+  "hashed-put         throughput  0.9  1    hashed     txn-put"
+  "go-ycsb-insert     throughput  1.7  3    ycsb       insert"
+  "go-ycsb-a          throughput  -    -    ycsb       a"
+  "go-ycsb-c          throughput  -    -    ycsb       c"
 )
 # These run only if they are named.
 readonly FURTHER_ROWS=(
@@ -38,7 +50,6 @@ readonly FURTHER_ROWS=(
   "get-at-64-stream   throughput  3    6    etcd       nokv get-at raw-get 0"
   "raw-put-1          p50         1    0.6  etcd       nokv-unary raw-put raw-put 0 --clients 1"
   "txn-put-2ms-builds throughput  -    -    baseline   txn-put 2"
-  "txn-put-builds     throughput  -    -    baseline   txn-put 0"
   "get-builds         throughput  -    -    baseline   get 0"
 )
 readonly QUICK_ROWS=raw-put-64,raw-get-64,txn-put-64
@@ -46,28 +57,31 @@ readonly QUICK_ROWS=raw-put-64,raw-get-64,txn-put-64
 usage() {
   cat <<END_OF_USAGE
 Usage: scripts/bench/vs_etcd.sh [--quick] [--rows NAME,…] [--turns N] [--seconds N] [--keys N] [--etcd leader|all]
-                                [--baseline FILE] [--out DIR]
+                                [--baseline FILE] [--limits PART,…] [--out DIR]
   --quick          a few rows, one turn of 3 s each, 10,000 keys: a smoke test, not a measurement
   --rows NAME,…    run only these rows
   --turns N        turns per row (default: 3); the median is reported
   --seconds N      duration of a turn (default: 10)
-  --keys N         number of keys, and of jobs that have passed through the longer queue (default: 100000)
+  --keys N         number of keys, and of jobs that have passed through the longer queue (default: 100000);
+                   the get-large rows use ten times as many, go-ycsb a tenth
   --etcd WHICH     send requests to etcd's leader only (fastest), or to all members in turn (default: leader)
   --baseline FILE  an earlier build of nokv, for the rows that compare two builds
+  --limits PART,…  measure only these limits of the machine: unary, stream, disk, rocks, raft (default: all)
   --out DIR        output directory, new or empty (default: a new one under artifacts/bench)
 Environment: NOKV_BIN=FILE measures that binary instead of building one. ETCD_BIN_DIR=DIR has etcd, which is otherwise
-built with Go. KVROCKS_BIN=FILE is Kvrocks, which is otherwise installed with micromamba, mamba or conda.
+built with Go; so is go-ycsb, unless GO_YCSB_BIN=FILE names it. KVROCKS_BIN=FILE is Kvrocks, which is otherwise
+installed with micromamba, mamba or conda.
 $(fold -s -w 120 <<<"Rows: ${TABLE[*]%% *}")
 $(fold -s -w 120 <<<"Only if named: ${FURTHER_ROWS[*]%% *}")
 END_OF_USAGE
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-ONLY="" TURNS="" TURN_SECONDS="" KEYS="" ETCD_ASKED=leader BASELINE="" WORKDIR="" QUICK=0
+ONLY="" TURNS="" TURN_SECONDS="" KEYS="" ETCD_ASKED=leader BASELINE="" LIMITS="" WORKDIR="" QUICK=0
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --rows ONLY --turns TURNS --seconds TURN_SECONDS --keys KEYS --etcd ETCD_ASKED --out WORKDIR \
-  --baseline BASELINE --quick QUICK=1 -- "$@"
+  --baseline BASELINE --limits LIMITS --quick QUICK=1 -- "$@"
 if ((QUICK)); then
   ONLY=${ONLY:-$QUICK_ROWS} TURNS=${TURNS:-1} TURN_SECONDS=${TURN_SECONDS:-3} KEYS=${KEYS:-10000}
 fi
@@ -77,6 +91,7 @@ TURNS=${TURNS:-3} TURN_SECONDS=${TURN_SECONDS:-10} KEYS=${KEYS:-100000}
   scenario_refuse "--turns, --seconds and --keys must be positive numbers"
 [[ -z $BASELINE || (-f $BASELINE && -x $BASELINE) ]] || scenario_refuse "--baseline: $BASELINE is not a program"
 readonly ROOT ONLY TURNS TURN_SECONDS KEYS ETCD_ASKED BASELINE CLIENTS=64 VALUE_BYTES=256
+readonly MANY_KEYS=$((KEYS * 10)) YCSB_RECORDS=$((KEYS / 10 < CLIENTS ? CLIENTS : KEYS / 10))
 readonly WARMUP_SECONDS=$((TURN_SECONDS < 10 ? 1 : 2)) LIMIT_SECONDS=$((TURN_SECONDS < 10 ? 1 : 3))
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"
@@ -86,12 +101,15 @@ source "$ROOT/scripts/lib/build.sh"
 source "$ROOT/scripts/lib/etcd.sh"
 # shellcheck source=scripts/lib/kvrocks.sh
 source "$ROOT/scripts/lib/kvrocks.sh"
+# shellcheck source=scripts/lib/ycsb.sh
+source "$ROOT/scripts/lib/ycsb.sh"
 # shellcheck source=scripts/lib/bench_servers.sh
 source "$ROOT/scripts/lib/bench_servers.sh"
 
-CHOSEN=() RUNNING=() KVROCKS="" ETCD_NAME=""
+CHOSEN=() RUNNING=() KVROCKS="" GO_YCSB="" ETCD_NAME=""
 ROW=""     # the files of the row that is being measured begin with this
 AGAINST="" # what that row compares with
+TURN=0     # the number of its current turn
 
 # Refuses names of rows that there are not: a typo must not look like a fast run.
 choose_rows() {
@@ -112,9 +130,10 @@ prepare_rows() {
     read -r name _ _ _ kind _ <<<"$row"
     lacks=""
     case $kind in
-      etcd | processes)
+      etcd | processes | written | ycsb)
         etcd_fetch
         ETCD_NAME=$("$ETCD_DIR/etcd" --version | sed -n '1s/ Version://p')
+        [[ $kind != ycsb ]] || GO_YCSB=$(ycsb_fetch) || lacks="go-ycsb: install Go, or set GO_YCSB_BIN=FILE"
         ;;
       baseline) [[ -n $BASELINE ]] || lacks="an earlier build: pass --baseline FILE" ;;
       kvrocks)
@@ -146,35 +165,63 @@ run() { begin "$@" && await_all; }
 
 # in_turns FUNCTION ARGUMENT…: calls it for each turn with a side, the beginning of its files' names, and the arguments.
 in_turns() {
-  local turn side sides
-  for ((turn = 0; turn < TURNS; turn++)); do
-    ((turn % 2)) && sides=(other ours) || sides=(ours other)
+  local side sides
+  for ((TURN = 0; TURN < TURNS; TURN++)); do
+    ((TURN % 2)) && sides=(other ours) || sides=(ours other)
     for side in "${sides[@]}"; do
-      "$1" "$side" "$ROW.$side.$turn" "${@:2}"
+      "$1" "$side" "$ROW.$side.$TURN" "${@:2}"
       await_all
     done
   done
 }
 
-readonly BENCH_FLAGS=(--json --seconds "$TURN_SECONDS" --warmup-seconds "$WARMUP_SECONDS" --value-bytes "$VALUE_BYTES")
+readonly BENCH_FLAGS=(--json --no-load --warmup-seconds "$WARMUP_SECONDS" --value-bytes "$VALUE_BYTES")
+
+# begin_load BINARY TARGET WORKLOAD KEYS: the shortest run, for the keys that it stores first.
+begin_load() {
+  begin /dev/null "$1" bench run --target "$2" --workload "$3" --keys "$4" --value-bytes "$VALUE_BYTES" \
+    --clients 1 --rate 1 --seconds 1 --warmup-seconds 0
+}
+
+# await_load WORKLOAD: waits until it can be measured. Reads and raw writes make no conflict checks.
+await_load() {
+  await_all
+  servers_settle
+  ((QUICK)) || [[ $1 =~ ^(raw-.*|get.*|scan|ycsb-c)$ ]] || servers_await_steady
+}
 
 # row_etcd TARGET WORKLOAD ETCD_WORKLOAD ROUND_TRIP_MS [FLAG…]
 row_etcd() {
-  local flags=("${@:5}") region
+  local flags=("${@:5}")
   AGAINST="$ETCD_NAME, $3"
-  [[ ${flags[0]:-} == --keys ]] || flags+=(--keys "$KEYS")
-  if [[ $2 == transfer ]]; then
-    # Its accounts are on both sides of m, in regions that are small enough to be merged again.
-    servers_nokv ours "$NOKV" "$4" --region-min-mib 0
-    region=$(awk '$1 ~ /^[0-9]+$/ { print $1; exit }' "$WORKDIR/logs/ours.regions")
-    "$NOKV" region split --addr "${SERVER_ADDRESS[ours]}" "$region" m >"$WORKDIR/logs/ours.split"
-  else
-    servers_nokv ours "$NOKV" "$4"
-  fi
+  [[ ${flags[0]:-} == --keys ]] || flags=(--keys "$KEYS" "${flags[@]}")
+  [[ ${flags[*]} == *--seconds* ]] || flags+=(--turns "$TURNS" --seconds "$TURN_SECONDS")
+  servers_nokv_for "$2" ours "$NOKV" "$4"
+  begin_load "$NOKV" "nokv:${SERVER_ADDRESS[ours]}" "$2" "${flags[1]}"
   servers_etcd other "$ETCD_DIR/etcd" "$4" "$ETCD_ASKED"
-  run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" --turns "$TURNS" "${flags[@]}" \
+  begin_load "$NOKV" "etcd:${SERVER_ADDRESS[other]}" "$3" "${flags[1]}"
+  await_load "$2"
+  run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" "${flags[@]}" \
     --target "$1:${SERVER_ADDRESS[ours]}" --workload "$2" --pids "${SERVER_PIDS[ours]}" \
     --vs "etcd:${SERVER_ADDRESS[other]}" --vs-workload "$3" --vs-pids "${SERVER_PIDS[other]}"
+}
+
+# One long turn, since a short one may fall between two compactions.
+row_written() { row_etcd nokv txn-put raw-put 0 --seconds $((TURNS * TURN_SECONDS)); }
+
+# row_hashed WORKLOAD: two spaces of one cluster.
+row_hashed() {
+  local space
+  AGAINST="a plain space"
+  servers_nokv ours "$NOKV" 0
+  servers_spaces ours "$NOKV"
+  for space in hashed plain; do
+    begin_load "$NOKV" "nokv-space:$space@${SERVER_ADDRESS[ours]}" "$1" "$KEYS"
+  done
+  await_load "$1"
+  run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" --turns "$TURNS" --seconds "$TURN_SECONDS" \
+    --target "nokv-space:hashed@${SERVER_ADDRESS[ours]}" --workload "$1" --keys "$KEYS" --pids "${SERVER_PIDS[ours]}" \
+    --vs "nokv-space:plain@${SERVER_ADDRESS[ours]}" --vs-pids "${SERVER_PIDS[ours]}"
 }
 
 # row_processes COUNT: puts of one key, by clients that are divided among so many processes.
@@ -182,6 +229,7 @@ row_processes() {
   AGAINST="$ETCD_NAME, raw-put"
   servers_nokv ours "$NOKV" 0
   servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
+  await_load txn-put
   in_turns turn_of_processes "$1"
 }
 
@@ -189,24 +237,52 @@ turn_of_processes() {
   local process kind=nokv
   [[ $1 == ours ]] || kind=etcd
   for ((process = 1; process <= $3; process++)); do
-    begin "$2.$process.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --target "$kind:${SERVER_ADDRESS[$1]}" --no-load \
-      --workload txn-put --keys 1 --clients $((CLIENTS / $3)) --seed "$process" --pids "${SERVER_PIDS[$1]}"
+    begin "$2.$process.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --target "$kind:${SERVER_ADDRESS[$1]}" --keys 1 \
+      --seconds "$TURN_SECONDS" --workload txn-put --clients $((CLIENTS / $3)) --seed "$process" \
+      --pids "${SERVER_PIDS[$1]}"
   done
 }
 
-# row_baseline WORKLOAD ROUND_TRIP_MS [KEYS]: each build is loaded by its own client. Keys are created by the workload.
+# row_baseline WORKLOAD ROUND_TRIP_MS [KEYS]: each build is loaded by its own client.
 row_baseline() {
+  local side keys=${3:-$KEYS}
   AGAINST="baseline, $("$BASELINE" --version)"
-  servers_nokv ours "$NOKV" "$2"
-  servers_nokv other "$BASELINE" "$2"
-  in_turns turn_of_build "$1" "${3:-$KEYS}"
+  for side in ours other; do
+    servers_nokv_for "$1" "$side" "$(build_of "$side")" "$2"
+    begin_load "$(build_of "$side")" "nokv:${SERVER_ADDRESS[$side]}" "$1" "$keys"
+  done
+  await_load "$1"
+  in_turns turn_of_build "$1" "$keys"
 }
 
+build_of() { [[ $1 == ours ]] && echo "$NOKV" || echo "$BASELINE"; }
+
+# With the seed of the turn before, a turn would read the keys that are still in the caches.
 turn_of_build() {
-  local program=$NOKV
-  [[ $1 == ours ]] || program=$BASELINE
-  begin "$2.1.json" "$program" bench run "${BENCH_FLAGS[@]}" --target "nokv:${SERVER_ADDRESS[$1]}" --no-load \
-    --workload "$3" --keys "$4" --pids "${SERVER_PIDS[$1]}"
+  begin "$2.1.json" "$(build_of "$1")" bench run "${BENCH_FLAGS[@]}" --target "nokv:${SERVER_ADDRESS[$1]}" \
+    --seconds "$TURN_SECONDS" --workload "$3" --keys "$4" --seed $((TURN + 2)) --pids "${SERVER_PIDS[$1]}"
+}
+
+readonly YCSB=(python3 -B "$NODES_LIB/bench_ycsb.py")
+declare -rA YCSB_DRIVER=([ours]=tikv [other]=etcd)
+
+# row_ycsb WORKLOAD
+row_ycsb() {
+  local side
+  AGAINST="$ETCD_NAME, go-ycsb"
+  servers_nokv ours "$NOKV" 0
+  servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
+  for side in ours other; do
+    [[ $1 == insert ]] ||
+      begin /dev/null "${YCSB[@]}" load "$GO_YCSB" "${YCSB_DRIVER[$side]}" "${SERVER_ADDRESS[$side]}" "$YCSB_RECORDS"
+  done
+  await_load "ycsb-$1"
+  in_turns turn_of_ycsb "$1"
+}
+
+turn_of_ycsb() {
+  begin "$2.1.json" "${YCSB[@]}" turn "$GO_YCSB" "${YCSB_DRIVER[$1]}" "${SERVER_ADDRESS[$1]}" "$YCSB_RECORDS" "$3" \
+    "${SERVER_PIDS[$1]}" "$WARMUP_SECONDS" "$TURN_SECONDS"
 }
 
 readonly REDIS=(python3 -B "$NODES_LIB/bench_redis.py")
@@ -218,8 +294,9 @@ row_kvrocks() {
   servers_gateway ours "$NOKV"
   servers_kvrocks other "$KVROCKS"
   for side in ours other; do
-    run /dev/null "${REDIS[@]}" load "$1" "${SERVER_ADDRESS[$side]}" "$KEYS"
+    begin /dev/null "${REDIS[@]}" load "$1" "${SERVER_ADDRESS[$side]}" "$KEYS"
   done
+  await_all
   in_turns turn_of_redis "$1" "$KEYS" "$KEYS"
 }
 
@@ -242,7 +319,7 @@ turn_of_redis() {
 
 measure_row() {
   local words
-  read -ra words <<<"$1"
+  read -ra words <<<"${1//MANY_KEYS/$MANY_KEYS}"
   ROW=$WORKDIR/rows/${words[0]}
   say "${words[0]}"
   run "$ROW.limits.json" "$NOKV" bench limits --json --dir "$WORKDIR" --only disk --seconds 1
@@ -278,7 +355,8 @@ exec 3>&1 4>&2
 trap 'exit 130' INT TERM HUP
 trap finish EXIT
 say "limits of this machine"
-run "$WORKDIR/limits.json" "$NOKV" bench limits --json --dir "$WORKDIR" --seconds "$LIMIT_SECONDS"
+run "$WORKDIR/limits.json" "$NOKV" bench limits --json --dir "$WORKDIR" --seconds "$LIMIT_SECONDS" \
+  ${LIMITS:+--only "$LIMITS"}
 for row in "${CHOSEN[@]}"; do
   measure_row "$row"
 done

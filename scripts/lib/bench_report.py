@@ -24,6 +24,7 @@ MEASURES = {
     "p50": ("p50_us", " µs p50"),
     "p99": ("p99_us", " µs p99"),
     "cpu": ("servers_cpu_us", " µs CPU"),
+    "written": ("written_per_value_byte", " bytes per byte"),
 }
 MISSED = "BELOW THE FLOOR"
 Figures = dict[str, Any]
@@ -40,26 +41,34 @@ class Row:
     other: Figures
     disk: Figures
 
+    def over_other(self, figure: float) -> float:
+        other = float(self.other[MEASURES[self.measure][0]])
+        return figure / other if other else math.nan
+
     def ratio(self) -> float:
-        ours, other = (float(side[MEASURES[self.measure][0]]) for side in (self.ours, self.other))
-        return ours / other if other else math.nan
+        return self.over_other(self.ours[MEASURES[self.measure][0]])
 
     def gain(self, ratio: float) -> float:
         """A ratio, turned so that more is better."""
         return ratio if self.measure == "throughput" else 1 / ratio if ratio else math.nan
 
+    def gain_at(self, bound: float) -> float:
+        """The gain that meets a floor or an aim. These are ratios, but for bytes written, where they are our figure."""
+        return self.gain(self.over_other(bound) if self.measure == "written" else bound)
+
     def verdict(self) -> str:
         """Failed operations are not timed, so a row with errors has no verdict."""
         if errors := self.ours["errors"] + self.other["errors"]:
             return f"{errors} ERRORS"
-        if self.floor is None or self.aim is None:
-            return "-"
         gain = self.gain(self.ratio())
-        return "aim" if gain >= self.gain(self.aim) else "floor" if gain >= self.gain(self.floor) else MISSED
+        if self.aim is not None and gain >= self.gain_at(self.aim):
+            return "aim"
+        return "-" if self.floor is None else "floor" if gain >= self.gain_at(self.floor) else MISSED
 
     def shown(self, side: Figures) -> str:
         field, unit = MEASURES[self.measure]
-        return f"{side[field]:,.0f}{unit}"
+        decimals = 1 if self.measure == "written" else 0
+        return f"{side[field]:,.{decimals}f}{unit}"
 
 
 def read_json(path: Path) -> Any:
@@ -77,7 +86,7 @@ def together(processes: list[Figures]) -> Figures:
 
 
 def medians(turns: list[Figures]) -> Figures:
-    figures = {field: statistics.median_high(turn[field] for turn in turns) for field, _ in MEASURES.values()}
+    figures = {field: statistics.median_high(turn[field] for turn in turns) for field in turns[0]}
     rates = [turn["per_second"] for turn in turns]
     return {**figures, "errors": sum(turn["errors"] for turn in turns), "turns_per_second": rates}
 
@@ -147,10 +156,11 @@ def chart(rows: list[Row]) -> str:
         return f'<text x="{left}" y="{top}" text-anchor="{anchor}">{escape(words)}</text>'
 
     end = 56 + 24 * len(rows)
+    marks = " Solid mark: floor. Dotted mark: aim. Red: missed." if any(row.floor or row.aim for row in rows) else ""
     out = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {end + 30}" style="font: 13px sans-serif">',
         '<rect width="100%" height="100%" fill="white"/>',
-        text(430, 22, "middle", "How many times better NoKV is. Solid mark: floor. Dotted mark: aim. Red: missed."),
+        text(430, 22, "middle", f"How many times better NoKV is.{marks}"),
     ]
     for gain in (0.125, 0.25, 0.5, 1, 2, 4, 8, 16):
         out.append(f'<path d="M{x(gain)} 40V{end}" stroke="{"#555" if gain == 1 else "#ddd"}"/>')
@@ -161,7 +171,7 @@ def chart(rows: list[Row]) -> str:
         out.append(f'<path d="M{x(1)} {top + 8}H{x(gain)}" stroke="{colour}" stroke-width="14"/>')
         for bound, dashes in ((row.floor, "none"), (row.aim, "2")):
             if bound is not None:
-                mark = f'd="M{x(row.gain(bound))} {top - 2}v20" stroke-dasharray="{dashes}"'
+                mark = f'd="M{x(row.gain_at(bound))} {top - 2}v20" stroke-dasharray="{dashes}"'
                 out.append(f'<path {mark} stroke="black" stroke-width="2"/>')
         name = row.name if row.measure == "throughput" else f"{row.name} ({row.measure})"
         out.append(text(220, top + 13, "end", name))

@@ -7,6 +7,7 @@
 declare -A SERVER_PIDS=()    # name -> its process ids, separated by commas
 declare -A SERVER_ADDRESS=() # name -> where its clients connect
 LISTEN=() ADVERTISE=()       # the ports of the cluster that was started last
+SERVERS_ELECTED=0            # $SECONDS when NoKV's newest region got its leader
 
 # servers_ports COUNT: free ports, one a line.
 servers_ports() { python3 -B "$NODES_LIB/topology.py" free-addresses "$1" | sed 's/^[^:]*:\([0-9]*\) .*/\1/'; }
@@ -55,13 +56,42 @@ servers_nokv() {
   done
   for id in 1 2 3; do
     servers_spawn "$1" "$id" "$2" serve --store-id "$id" --workdir "$WORKDIR/data/$1-$id" "${members[@]}" \
-      --addr "127.0.0.1:${LISTEN[id - 1]}" --advertise-addr "127.0.0.1:${ADVERTISE[id - 1]}" "${@:4}"
+      --addr "127.0.0.1:${LISTEN[id - 1]}" --advertise-addr "127.0.0.1:${ADVERTISE[id - 1]}" \
+      --status-addr 127.0.0.1:0 "${@:4}"
   done
   for id in 1 2 3; do
     servers_await "$1" grep -q '^ready:' "$WORKDIR/logs/$1-$id.log"
   done
   SERVER_ADDRESS[$1]=127.0.0.1:${LISTEN[0]}
   servers_await "$1" "$2" regions --addr "${SERVER_ADDRESS[$1]}" --timeout 2 >"$WORKDIR/logs/$1.regions"
+  SERVERS_ELECTED=$SECONDS
+}
+
+# servers_nokv_for WORKLOAD NAME BINARY ROUND_TRIP_MS: the same, with the regions that a workload of `nokv bench` needs.
+servers_nokv_for() {
+  local region
+  if [[ $1 == transfer ]]; then
+    # Its accounts are on both sides of m, in regions that are small enough to be merged again.
+    servers_nokv "${@:2}" --region-min-mib 0
+    region=$(awk '$1 ~ /^[0-9]+$/ { print $1; exit }' "$WORKDIR/logs/$2.regions")
+    "$3" region split --addr "${SERVER_ADDRESS[$2]}" "$region" m >"$WORKDIR/logs/$2.split"
+    SERVERS_ELECTED=$SECONDS
+  else
+    servers_nokv "${@:2}"
+  fi
+}
+
+# servers_spaces NAME BINARY: creates the spaces "plain" and "hashed", and waits until the second has three leaders.
+servers_spaces() {
+  "$2" space create plain --addr "${SERVER_ADDRESS[$1]}" >/dev/null
+  "$2" space create hashed --shard-by hash --addr "${SERVER_ADDRESS[$1]}" >/dev/null
+  servers_await "$1" servers_share_space "$@"
+  SERVERS_ELECTED=$SECONDS
+}
+
+servers_share_space() {
+  "$2" locate --space hashed --addr "${SERVER_ADDRESS[$1]}" {1..100} |
+    awk '$4 ~ /^[0-9]+$/ && !seen[$4]++ { leaders++ } END { exit leaders != 3 }'
 }
 
 # servers_etcd NAME BINARY ROUND_TRIP_MS leader|all: three members; its clients connect to the leader, or to all.
@@ -106,6 +136,29 @@ servers_kvrocks() {
   servers_spawn "$1" 1 "$2" --bind 127.0.0.1 --port "${SERVER_ADDRESS[$1]}" --dir "$WORKDIR/data/$1" \
     --log-dir stdout --rocksdb.write_options.sync yes
   servers_await "$1" grep -q 'Ready to accept connections' "$WORKDIR/logs/$1-1.log"
+}
+
+# Waits for the compactions after a load: until all servers together use less than a quarter of a core, or for 30 s.
+servers_settle() {
+  local deadline=$((SECONDS + 30)) before
+  while ((SECONDS < deadline)); do
+    before=$(servers_cpu_ticks)
+    sleep 0.4
+    (($(servers_cpu_ticks) - before >= 10)) || break
+  done
+}
+
+# Waits out the first ten seconds of NoKV's leaders, in which conflict checks cost more than they do later.
+servers_await_steady() {
+  while ((SECONDS < SERVERS_ELECTED + 10)); do sleep 0.2; done
+}
+
+# Prints the CPU time of all servers, in hundredths of a second.
+servers_cpu_ticks() {
+  local pid pids=${SERVER_PIDS[*]}
+  for pid in ${pids//,/ }; do
+    echo "$(<"/proc/$pid/stat")"
+  done | awk '{ sub(/.*\)/, ""); ticks += $12 + $13 } END { print ticks }'
 }
 
 # Kills all servers and removes their data, which a graceful shutdown would only save. Fails if one has panicked.

@@ -1,7 +1,7 @@
 //! Load of a region: the traffic of its requests in a second, and its cost to the stores that hold its peers, in one
 //! currency: a byte written, as the leader pays for it.
 //!
-//! The weights are measured (`docs/performance.md`, on small values): a put of 256 bytes takes some 90 µs of three
+//! The weights are measured (with `nokv bench`, on small values): a put of 256 bytes takes some 90 µs of three
 //! servers' CPU, about half of it the leader's; a get takes 5 µs of the leader's over a stream and 20 in a call of its
 //! own, a third of the put's share at most, and the followers none. Such a put counts 800 here, and a get 256. Of a
 //! read it is the request that costs and hardly the bytes: 8 KiB of them, which is about where TiKV puts its own

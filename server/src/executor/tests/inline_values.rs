@@ -1,4 +1,5 @@
 //! Longer values lie within their records only once no node of release 0.3 can read them.
+//! Release 0.3 takes a record with more than 255 bytes of value for damage.
 
 use nokv_engine::Cf;
 use nokv_proto::version::Version;

@@ -292,7 +292,8 @@ mod tests {
         for length in 0..good.len() {
             assert!(Lock::decode(&Bytes::copy_from_slice(&good[..length])).is_err(), "cut off at {length}");
         }
-        let long_value = [&good[..], &[1, 0x80, 0x02], &[0; 256]].concat();
+        let mut long_value = good.clone();
+        put_field(&mut long_value, TAG_SHORT_VALUE, &[0; INLINE_VALUE_BYTES_MAX + 1]);
         assert!(Lock::decode(&long_value.into()).is_err());
         let value_of_delete = [&[0x12], &good[1..], &[1, 1, b'v']].concat();
         assert!(Lock::decode(&value_of_delete.into()).is_err());

@@ -24,8 +24,9 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// Time between two calls of [`Protocol::forget_idle`].
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
 /// Connections over the limit that are answered at once, and the least and the most time that each has.
+/// The accept loop waits for the least time, so a client that leaks connections faster than that delays probes.
 const REFUSALS_MAX: usize = 16;
-const REFUSAL_TIME_MIN: Duration = Duration::from_millis(250);
+const REFUSAL_TIME_MIN: Duration = Duration::from_millis(16);
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What a listener serves.
@@ -208,6 +209,15 @@ mod tests {
         assert!((2 * REFUSAL_TIME_MIN..3 * REFUSAL_TIME_MIN).contains(&began.elapsed()));
         tokio::time::sleep(2 * REFUSAL_TIME_MAX).await;
         assert_eq!(Arc::strong_count(&open), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refusals_keep_up_with_a_client_that_leaks_connections() {
+        let (mut refusals, began) = (Refusals::default(), Instant::now());
+        for _ in 0..800 {
+            refusals.spawn(std::future::pending()).await;
+        }
+        assert_eq!(began.elapsed().as_secs(), 0, "in simulated time");
     }
 
     #[tokio::test]

@@ -216,8 +216,8 @@ pub(super) fn unreached(status: &Status) -> Failure {
     let advice = if errors::released::requires_tls(&cause) {
         super::client_failure::USE_TLS
     } else {
-        "specify a running node that hosts placement; if placement has no leader, start the nodes that are down, or \
-         see `nokv recover --help` if most are permanently lost; nothing was changed"
+        "specify a running node that hosts placement, and check any --cluster-name; if placement has no leader, start \
+         the nodes that are down, or see `nokv recover --help` if most are permanently lost; nothing was changed"
     };
     let text = errors::tag(ErrorCode::Unavailable, format_args!("placement is unavailable: {cause}"));
     Failure { reason: Some("unreachable"), ..Failure::error(text).with_advice(advice) }

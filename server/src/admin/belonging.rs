@@ -158,8 +158,9 @@ pub fn emptied(cluster: u64, caller: &str) -> String {
     let join = if caller.is_empty() { "a node of that cluster" } else { caller };
     format!(
         "cluster {cluster} has a store at this address, but this data directory is new: if the node lost its data, \
-         move the directory aside and start with --join {join}; to create a new cluster here, pass --store-id 1 \
-         --initial-cluster 1=HOST:PORT with this node's address"
+         move the directory aside and start with --join {join}, or in a static cluster with its --config and \
+         --store-id; to create a new cluster here, pass --store-id 1 --initial-cluster 1=HOST:PORT with this node's \
+         address"
     )
 }
 

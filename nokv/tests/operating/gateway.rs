@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::harness::{self, ANY_PORT, Node, PATIENCE, nokv, run};
 
 /// A gateway that serves the Redis protocol alone.
-pub(crate) struct Gateway(harness::Gateway);
+pub(crate) struct Gateway(pub(super) harness::Gateway);
 
 impl Gateway {
     pub(crate) fn start(node: &Node) -> Self {

@@ -1,6 +1,9 @@
 //! One node as a standby, with the test as its replicator: what commands, gateways, TiKV's clients and monitoring see
 //! of it, also after a kill, and after its promotion.
 
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+
 use nokv_client::Timestamp;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::replication_record::Role;
@@ -13,7 +16,7 @@ use nokv_proto::{kvrpcpb, pdpb};
 use tempfile::TempDir;
 
 use super::gateway::Gateway;
-use crate::harness::{Node, get};
+use crate::harness::{Node, get, until};
 
 /// Changes the record, and returns the cluster's id and the result.
 async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64, ReplicationRecord) {
@@ -66,9 +69,9 @@ fn check_read_only(node: &Node) {
     redis.send("SET a new\r\nGET a");
     assert!(redis.reply().starts_with("-READONLY "));
     assert_eq!(redis.reply(), "old");
-    // The cluster might be promoted before the rest of a longer pipeline arrives.
+    // go-redis leaves a standby only after this code.
     redis.send(&format!("SET a new\r\nSET a {}", "x".repeat(600)));
-    assert!(redis.reply().starts_with("-NORESEND READONLY "));
+    assert!(redis.reply().starts_with("-READONLY "));
     assert!(redis.reply().starts_with("-READONLY "));
     redis.expect(&[("SELECT 5", "+OK"), ("GET a", "$-1"), ("DBSIZE", ":0")]);
     assert!(redis.ask("SET a new").starts_with("-READONLY "));
@@ -102,6 +105,14 @@ async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted()
     check_read_only(&node);
     let after = distinct_timestamp(&node).await;
     assert!(before[0] < before[1] && before[1] < after && after <= resolved_ts, "{before:?}, {after}");
+    // It resends a pipeline that begins with that code, so the rest must not be applied after a promotion.
+    let gateway = Gateway::start(&node);
+    let mut pipeline = BufReader::new(TcpStream::connect(&gateway.0.redis).unwrap());
+    let mut is_read_only = |part: &str| {
+        pipeline.get_mut().write_all(part.as_bytes()).unwrap();
+        pipeline.by_ref().lines().next().unwrap().unwrap().starts_with("-READONLY ")
+    };
+    assert!(is_read_only("SET a new\r\nINCR"));
 
     step(&node, StandbyStepRequest { timestamp: resolved_ts, ..request(Step::Trim, 2) }).await;
     change(&node, |it| (it.role, it.epoch, it.highest_ts) = (Role::None.into(), 3, resolved_ts + 2)).await;
@@ -109,6 +120,9 @@ async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted()
     assert!(distinct_timestamp(&node).await > resolved_ts + 2);
     assert_eq!(value(&node, "key"), "resolved");
     assert_eq!((node.run(&["put", "key", "mine"]).0, value(&node, "key").as_str()), (0, "mine"));
-    assert!(Gateway::start(&node).connect().ask("INFO replication").contains("role:master"));
+    assert!(gateway.connect().ask("INFO replication").contains("role:master"));
+    assert!(is_read_only(" count\r\n"));
+    until("the connection may write", || !is_read_only("INCR count\r\n"));
+    assert_eq!(gateway.connect().ask("GET count"), "1");
     assert!(node.run(&["cluster", "events", "--kind", "replication"]).1.contains("standby of cluster"));
 }

@@ -196,8 +196,8 @@ impl Connection {
                 }
                 Action::Entries(_) | Action::Waits(_) | Action::Range(_) | Action::Script(_) => {
                     // Not an error of this command: the others must not run without it.
-                    if self.has_failed {
-                        return not_executed();
+                    if let Err(refused) = self.check_pipeline(command) {
+                        return refused;
                     }
                     match self.call(command, args) {
                         Ok(call) => {

@@ -126,6 +126,27 @@ mod tests {
         }
     }
 
+    /// A client that gives up on a pipeline resends it, so the failure of its first part must fail the rest at once.
+    #[tokio::test(start_paused = true)]
+    async fn nothing_runs_that_was_sent_before_the_reply_of_a_failure() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::connect_to_cluster([silent.local_addr().unwrap().to_string()], Options::default());
+        let redis = InMemoryRedis::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
+        let (near, far) = tokio::io::duplex(1 << 20);
+        tokio::spawn(redis.serve(far));
+        let mut lines = BufReader::new(near).lines();
+        let skipped = "-TRYAGAIN not executed because an earlier command failed";
+        lines.get_mut().write_all("INCR a\r\n".repeat(10_000).as_bytes()).await.unwrap();
+        assert!(lines.next_line().await.unwrap().unwrap().starts_with("-NORESEND TRYAGAIN "));
+        for _ in 1..10_000 {
+            assert_eq!(lines.next_line().await.unwrap().unwrap(), skipped);
+        }
+        lines.get_mut().write_all(b"INCR a\r\nINCR").await.unwrap();
+        assert_ne!(lines.next_line().await.unwrap().unwrap(), skipped);
+        lines.get_mut().write_all(b" b\r\n").await.unwrap();
+        assert_eq!(lines.next_line().await.unwrap().unwrap(), skipped);
+    }
+
     /// The first command fails when it opens its database, or when it runs if that is open.
     async fn check_pipeline(databases: Databases) {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -4,6 +4,7 @@
 use std::io;
 
 use bytes::BytesMut;
+use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use super::{KEPT_BYTES_MAX, SILENCE_MAX};
@@ -83,6 +84,11 @@ impl Input {
         self.buffer_bytes = self.buffer_bytes.max(self.unread.len());
         self.received_bytes = self.received_bytes.wrapping_add(read);
         Ok(read)
+    }
+
+    /// Receives what has arrived, without waiting. After an error or the end of the stream, the next read ends too.
+    pub(super) fn receive_arrived(&mut self, socket: &mut (impl AsyncRead + Unpin)) {
+        let _ = tokio::task::unconstrained(self.receive(socket)).now_or_never();
     }
 
     fn bytes(&self) -> usize {

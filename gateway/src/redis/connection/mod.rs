@@ -38,12 +38,11 @@ use tokio::sync::watch;
 use self::bind::Group;
 use self::input::Input;
 use self::output::Output;
-use self::resend::Pipeline;
+use self::resend::{Pipeline, ReadOnly};
 use self::serve::Shared;
 use self::session::{Context, Session};
 use super::commands::table::{Action, Command, find};
 use super::exec::call::Call;
-use super::exec::execute::not_executed;
 use super::exec::lanes::{CALL_BYTES_MAX, CALLS_MAX};
 use super::protocol::decode::{Request, memory_of};
 use super::protocol::reply::Reply;
@@ -85,8 +84,9 @@ pub(super) struct Connection {
     pub(super) share: Option<Share>,
     /// True once it is to end, after the replies that it has.
     pub(super) ends: bool,
-    /// A command was not served, so those that were received with it must not use the database.
+    /// A command was not served, so those that were sent before its reply must not use the database.
     has_failed: bool,
+    read_only: Option<ReadOnly>,
     pipeline: Pipeline,
     /// Replies in order; `None` for the commands that are yet to run, which are `calls`.
     replies: Vec<Option<Reply>>,
@@ -111,6 +111,7 @@ impl Connection {
             peer,
             ends: false,
             has_failed: false,
+            read_only: None,
             pipeline: Pipeline::default(),
             replies,
             calls,
@@ -152,16 +153,20 @@ impl Connection {
             }
             let unread = wire.input.unread_bytes();
             self.flush(wire).await?;
+            // Each part of a long pipeline would otherwise wait for a timeout of its own, and its client give up.
+            if self.has_failed {
+                wire.input.receive_arrived(&mut wire.socket);
+            }
             self.send(wire).await?;
             if self.ends || wire.input.unread_bytes() > unread {
                 continue;
             }
-            self.has_failed = false;
             wire.input.keep(self.pending_bytes());
             // Who has begun a request has to go on with it. Between two of them, a connection may rest for days.
             let is_within = wire.input.is_within();
             if !is_within {
                 drop(in_progress.take());
+                self.has_failed = false;
                 self.pipeline = Pipeline::after(&wire.input);
             }
             let read = tokio::select! {
@@ -170,6 +175,7 @@ impl Connection {
                 read = wire.input.receive(&mut wire.socket) => read,
                 () = tokio::time::sleep(SILENCE_MAX), if is_within => Ok(0),
             };
+            self.read_only.take_if(|refusal| !is_within && refusal.is_over());
             in_progress = in_progress.or_else(|| wire.requests.begin());
             if in_progress.is_none() {
                 return Err(io::ErrorKind::ConnectionAborted.into());
@@ -291,9 +297,7 @@ impl Connection {
     /// A command on the database that is selected, unless one of its keys is too long, or an earlier command of the
     /// pipeline was not served.
     pub(super) fn call(&self, command: &'static Command, args: Request) -> Result<Call, Reply> {
-        if self.has_failed {
-            return Err(not_executed());
-        }
+        self.check_pipeline(command)?;
         let call = Call::new(command, args, self.shared.databases.absent(), self.shared.limits.key_bytes)?;
         Ok(Call { selected: self.session.database, ..call })
     }

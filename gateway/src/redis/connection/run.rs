@@ -39,7 +39,7 @@ impl Connection {
             if let Some(error) = self.pipeline.note_reply(&reply)
                 && !self.may_be_resent(&reply, wire).await
             {
-                reply = Reply::error(format!("NORESEND {error}"));
+                reply = self.keep_from_repeating(error, calls.is_empty());
             }
             if matches!(reply, Reply::Error(_) | Reply::OverBudget | Reply::HistoryEnded) {
                 self.shared.gateway.metrics().redis_errors.inc();

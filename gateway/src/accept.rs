@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_transport::connections::{Gate, Slot};
 use nokv_transport::tls::Stream;
 use slog::{debug, info, warn};
@@ -23,6 +24,8 @@ pub(crate) const CONNECTIONS_MAX: u32 = 10_000;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// Time between two calls of [`Protocol::forget_idle`].
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
+/// Connections that wait for an idle one to give way. The accept loop goes on meanwhile, for probes must not queue.
+const WAITING_MAX: usize = 16;
 /// Connections over the limit that are answered at once, and the least and the most time that each has.
 /// The accept loop waits for the least time, so a client that leaks connections faster than that delays probes.
 const REFUSALS_MAX: usize = 16;
@@ -91,14 +94,21 @@ pub(crate) async fn accept<P: Protocol>(
     let (gate, mut served) = (Gate::for_pools(P::NAME, connections_max as usize), JoinSet::new());
     let (stopping, stopped) = watch::channel(false);
     let accepting = async {
-        let mut refusals = Refusals::default();
+        let (mut refusals, mut waiting) = (Refusals::default(), FuturesUnordered::new());
         loop {
-            match gate.accept(&listener).await {
-                Ok((socket, _, Some(slot))) => {
-                    drop(served.spawn(establish(protocol.clone(), socket, slot, stopped.clone())))
-                }
-                Ok((socket, _, None)) => refusals.spawn(protocol.clone().refuse(socket)).await,
-                Err(error) => warn!(log, "failed to accept a connection"; "protocol" => P::NAME, "error" => %error),
+            tokio::select! {
+                biased;
+                Some((socket, slot)) = waiting.next() => match slot {
+                    Some(slot) => drop(served.spawn(establish(protocol.clone(), socket, slot, stopped.clone()))),
+                    None => refusals.spawn(protocol.clone().refuse(socket)).await,
+                },
+                accepted = Gate::next_socket(&listener) => match accepted {
+                    Ok((socket, from)) => {
+                        let slot = gate.slot_for(from.ip(), waiting.len() < WAITING_MAX);
+                        waiting.push(async move { (socket, slot.await) });
+                    }
+                    Err(error) => warn!(log, "failed to accept a connection"; "protocol" => P::NAME, "error" => %error),
+                },
             }
             while served.try_join_next().is_some() {}
         }
@@ -238,6 +248,14 @@ mod tests {
         assert_eq!(first.read_u32().await.unwrap(), 1);
         assert!(TcpStream::connect(address).await.unwrap().read_u32().await.unwrap() <= 2);
         first.read_u8().await.unwrap_err();
+    }
+
+    /// Each could replace the one before it after a moment, and a probe behind them would wait for all these moments.
+    #[tokio::test]
+    async fn connections_that_wait_for_room_do_not_hold_up_the_next_one() {
+        let (address, _stop, _serving) = start(1).await;
+        let _leaked = [(); 2 * WAITING_MAX].map(|()| std::net::TcpStream::connect(address).unwrap());
+        assert_eq!(&TcpStream::connect(address).await.unwrap().read_u32().await.unwrap().to_be_bytes(), b"full");
     }
 
     #[tokio::test]

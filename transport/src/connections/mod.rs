@@ -95,16 +95,28 @@ impl Gate {
     /// # Errors
     /// The listener's, after a pause.
     pub async fn accept(&self, listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr, Option<Slot>)> {
-        match listener.accept().await {
-            Ok((socket, from)) => Ok((socket, from, self.admit(from.ip()).await)),
-            Err(error) => {
-                sleep(ACCEPT_PAUSE).await;
-                Err(error)
-            }
+        let (socket, from) = Self::next_socket(listener).await?;
+        Ok((socket, from, self.admit(from.ip()).await))
+    }
+
+    /// The first half of [`Gate::accept`]. It may be cancelled.
+    ///
+    /// # Errors
+    /// The listener's, after a pause.
+    pub async fn next_socket(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+        let accepted = listener.accept().await;
+        if accepted.is_err() {
+            sleep(ACCEPT_PAUSE).await;
         }
+        accepted
     }
 
     pub(crate) async fn admit(&self, address: IpAddr) -> Option<Slot> {
+        self.slot_for(address, true).await
+    }
+
+    /// The second half. Unless it `may_wait`, a connection is refused if none can give way at once.
+    pub async fn slot_for(&self, address: IpAddr, may_wait: bool) -> Option<Slot> {
         let source = Source { gate: self.id, port: self.port, is_pooled: self.is_pooled, address };
         let began_ms = now_ms();
         let note = |count: &AtomicU64, source: Source| {
@@ -121,7 +133,7 @@ impl Gate {
                     }
                     return Some(Slot::new(entry, (!self.is_pooled).then_some(SILENCE_MAX)));
                 }
-                Decision::Wait if now_ms() < began_ms + WAIT_MAX_MS => sleep(WAIT_PAUSE).await,
+                Decision::Wait if may_wait && now_ms() < began_ms + WAIT_MAX_MS => sleep(WAIT_PAUSE).await,
                 Decision::Wait | Decision::Refuse => {
                     note(&REFUSED, source);
                     return None;

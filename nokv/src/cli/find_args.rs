@@ -89,6 +89,23 @@ impl FindArgs {
         }
     }
 
+    /// Waits until a store of the file answers, so that a command that changes something has chosen its cluster. It
+    /// would otherwise take the first node that comes up at one of the addresses.
+    pub(super) async fn await_a_store(&self, scope: AddressScope, patience: Duration) -> Result<(), Failure> {
+        if self.nodes.config.is_none() {
+            return Ok(());
+        }
+        let (link, deadline) = (self.link(scope)?, Instant::now() + patience);
+        while !any_store_answers(&link, deadline.saturating_duration_since(Instant::now())).await? {
+            if Instant::now() + PAUSE >= deadline {
+                let why = "no store of the topology file responds; start one, or correct the addresses";
+                return Err(unreached(&Status::unavailable(why)));
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
     /// Whoever leads placement, found by the stores of the file or by the addresses given.
     pub(super) fn link(&self, scope: AddressScope) -> Result<PlacementLink, Failure> {
         let tls = self.tls()?;

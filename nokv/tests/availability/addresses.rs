@@ -234,6 +234,23 @@ fn a_lone_store_must_know_the_others_unless_its_port_is_forwarded() {
     assert_eq!(code, 0, "{said}");
 }
 
+#[test]
+fn a_command_that_began_while_all_stores_were_down_does_not_change_a_stranger() {
+    let (stranger, folder, down) = (Named::owned_by("theirs"), TempDir::new().unwrap(), [Proxy::new(), Proxy::new()]);
+    let file = topology_file(&folder, &[&stranger.name, &down[0], &down[1]].map(|it| it.address.as_str()));
+    // The name leads to a listener that closes each connection, until the command has given up on all stores twice.
+    let closing = TcpListener::bind("127.0.0.1:0").unwrap();
+    stranger.name.forward_to(&closing.local_addr().unwrap().to_string());
+    std::thread::scope(|scope| {
+        let split = scope.spawn(|| run(&["region", "split", "1", "m", "--config", &file, "--timeout", "60"]));
+        closing.incoming().take(3).for_each(drop);
+        stranger.regain_name();
+        drop(closing);
+        let (code, _, said) = split.join().unwrap();
+        assert!(code == 1 && said.contains("may belong to another cluster"), "{code}: {said}");
+    });
+}
+
 #[tokio::test]
 async fn clients_use_only_the_cluster_that_they_name() {
     let (stranger, address, folder) = (Named::owned_by("theirs"), reserved_address(), TempDir::new().unwrap());

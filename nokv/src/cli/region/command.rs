@@ -47,6 +47,7 @@ pub(crate) fn run(args: &RegionArgs) -> Result<Answer, Failure> {
 
 impl ClusterArgs {
     pub(crate) async fn admin(&self) -> Result<ClusterAdmin, Failure> {
+        self.find.await_a_store(self.stores.scope.into(), self.stores.timeout).await?;
         ClusterAdmin::new(&self.find.load(self.stores.scope.into(), self.stores.timeout).await?, self)
     }
 

@@ -42,6 +42,11 @@ pub fn in_burst<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
+/// Makes the wake-ups that the thread has postponed, before work that may take long.
+pub fn interrupt_burst() {
+    BURST.with_borrow_mut(|burst| drop(burst.as_mut().map(std::mem::take)));
+}
+
 /// Leaves the wake-up for one proposal to the thread's burst. False if there is none.
 pub(crate) fn postpone(waker: &Arc<Waker>) -> bool {
     let add = |burst: &mut Burst| {
@@ -88,6 +93,17 @@ mod tests {
         asleep(|waker| {
             let woken_at = in_burst(|| (1..1_000).find(|_| postpone(waker) && !waker.is_waiting()));
             assert_eq!(woken_at, Some(PROPOSALS_MAX));
+        });
+    }
+
+    #[test]
+    fn an_interrupted_burst_wakes_at_once_and_goes_on() {
+        asleep(|waker| {
+            in_burst(|| {
+                assert!(postpone(waker) && waker.is_waiting());
+                interrupt_burst();
+                assert!(!waker.is_waiting() && postpone(waker));
+            });
         });
     }
 

@@ -130,7 +130,7 @@ mod write_times;
 
 pub use bootstrap::{bootstrap, bootstrap_as, load_regions, succeed};
 #[doc(hidden)]
-pub use burst::in_burst;
+pub use burst::{in_burst, interrupt_burst};
 pub use cluster_version::ClusterVersion;
 pub use config::Config;
 pub use digest::{RegionDigest, digest};

@@ -204,6 +204,9 @@ where
 
     /// Begins a request; many are done by that.
     fn begin(&mut self, id: u64, request: Option<Cmd>, cx: &mut Context<'_>) {
+        if request.as_ref().is_some_and(reads_many) {
+            nokv_raftstore::interrupt_burst();
+        }
         let mut call = (self.start)(id, request);
         match call.poll_unpin(cx) {
             Poll::Ready((id, answered)) => self.unsent.push(id, answered, &self.bounds),
@@ -227,6 +230,19 @@ impl<I, S, F: Future<Output = (u64, Answered)>> fmt::Debug for StreamWork<I, S, 
             .field("unsent_bytes", &unsent)
             .finish_non_exhaustive()
     }
+}
+
+/// True for requests that take too long for earlier writes to wait.
+fn reads_many(request: &Cmd) -> bool {
+    matches!(
+        request,
+        Cmd::Scan(_)
+            | Cmd::ScanLock(_)
+            | Cmd::BatchGet(_)
+            | Cmd::RawScan(_)
+            | Cmd::RawBatchScan(_)
+            | Cmd::RawBatchGet(_)
+    )
 }
 
 impl Unsent {

@@ -15,10 +15,11 @@ use nokv_engine::{
 use nokv_placement::state::{RECORD_CF, State};
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::metapb::Region;
+use nokv_proto::version::Version;
 use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
 use nokv_raftstore::records::{Liveness, RegionRecord};
 use nokv_raftstore::salvage::{Gap, Replay};
-use nokv_raftstore::{PLACEMENT_REGION, StoreIdent, bootstrap, load_regions, take_over};
+use nokv_raftstore::{ClusterVersion, PLACEMENT_REGION, StoreIdent, bootstrap, load_regions, take_over};
 use nokv_server::access::salvage_table;
 use nokv_server::placement::region_of;
 use prost::Message as _;
@@ -106,6 +107,10 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
         &record,
     )?;
 
+    // Its records may need this version, so older nodes must not get them in a snapshot.
+    let versions =
+        ClusterVersion::stored(&salvage.records).into_iter().chain(state.as_ref().map(State::cluster_version));
+    ClusterVersion::default().raise(&salvage.engine, versions.max().unwrap_or(Version::BASE))?;
     for kind in COPIED {
         let copied = records(&placement, RECORD_CF, KeyRange::new(&[kind], &[kind + 1]))?;
         copied

@@ -3,6 +3,10 @@
 
 use std::fs;
 
+use nokv_engine::{RocksEngine, RocksOptions};
+use nokv_proto::version::Version;
+use nokv_raftstore::ClusterVersion;
+
 use super::files::Files;
 use super::node::{Suspect, db};
 use crate::harness::Certificates;
@@ -21,6 +25,11 @@ fn writes_that_are_only_in_the_raft_log_are_salvaged_across_a_split() {
     drop(node);
     Files::read(&workdir).of_kind("*.log").for_each(|log| fs::write(workdir.join(log), []).unwrap());
     println!("{}", db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap());
+    // Even if it is served without placement, older nodes must not receive its records.
+    let engine = RocksEngine::open(&new, &RocksOptions::default()).unwrap();
+    assert_eq!(ClusterVersion::stored(&engine).unwrap(), Version::CURRENT);
+    engine.close().unwrap();
+    drop(engine);
     let node = Suspect::start(&new, None, &[]).unwrap();
     node.ask(&["put", "apple", "green"]).unwrap();
     assert_eq!(node.ask(&["scan"]).unwrap(), "apple\tgreen\npear\tripe\n");

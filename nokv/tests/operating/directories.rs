@@ -64,7 +64,7 @@ fn a_programs_directory_is_read_written_and_copied() {
 fn a_stopped_nodes_directory_is_read_and_stays_as_it_is() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off"]);
-    let long = "v".repeat(300);
+    let long = "v".repeat(3_000);
     for (key, value) in [("apple", "red"), ("pear", &long), ("plum", "blue")] {
         node.json(&["put", key, value]);
     }

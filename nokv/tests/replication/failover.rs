@@ -73,7 +73,7 @@ async fn a_drill_spares_the_primary_and_a_rejoin_saves_what_it_discards() {
         refuses(&east.with(&west, "rejoin --accept-loss"), "end the drill with");
     }
     east.client.delete("deleted").await.unwrap();
-    east.client.put("large", vec![7; 2_000]).await.unwrap();
+    east.client.put("large", vec![7; 3_000]).await.unwrap();
     east.client.space("carts").await.unwrap().put("ann", "3").await.unwrap();
     east.client.raw_put("raw", "v").await.unwrap();
     assert_eq!(redis(&east, "HSET hash f 1;SADD set c") + &redis(&west, "SREM set a"), ":1 :1 +OK :1 +OK ");
@@ -95,7 +95,7 @@ async fn a_drill_spares_the_primary_and_a_rejoin_saves_what_it_discards() {
     let [first, again] = [(); 2].map(|()| json(&format!("{replay} --skip-conflicts")));
     assert_eq!((&again["written"], &again["present"]), (&0.into(), &first["written"]));
     let found = west.client.batch_get(["both", "deleted", "junk", "large"]).await.unwrap();
-    assert_eq!(Vec::from_iter(found.into_values()), [b"west".to_vec(), vec![7; 2_000]]);
+    assert_eq!(Vec::from_iter(found.into_values()), [b"west".to_vec(), vec![7; 3_000]]);
     assert_eq!(west.client.space("carts").await.unwrap().get("ann").await.unwrap().unwrap(), "3");
     assert_eq!(redis(&west, "HGET hash f;SCARD set;SISMEMBER set c"), "$1 1 :1 :0 +OK ");
 }

@@ -290,7 +290,7 @@ impl Workloads {
 /// The text of a value: its number and, sometimes, padding on either side of each limit for inline values.
 pub(crate) fn value_of(number: u64, random: &mut Random) -> String {
     let padding = if random.chance(150) { random.index(700) } else { 0 };
-    let padding = if padding < 670 { padding } else { nokv_percolator::INLINE_VALUE_BYTES_MAX + padding - 690 };
+    let padding = if padding < 600 { padding } else { nokv_percolator::INLINE_VALUE_BYTES_MAX + padding - 620 };
     format!("{number}:{}", "x".repeat(padding))
 }
 

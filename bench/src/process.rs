@@ -14,6 +14,9 @@ pub struct Usage {
 
 /// Clock ticks a second in `/proc/PID/stat`: fixed at 100 in Linux' user interface.
 const TICKS_PER_SECOND: u64 = 100;
+/// Processes are idle if they use less than a quarter of a core for this long. Those with other clients may never be.
+const IDLE_LOOK: Duration = Duration::from_millis(300);
+const IDLE_LOOKS_MAX: usize = 30;
 
 impl Usage {
     /// Of this process.
@@ -27,6 +30,19 @@ impl Usage {
             cpu: sum.cpu + cpu(*pid).unwrap_or_default(),
             written_bytes: sum.written_bytes + written(*pid).unwrap_or_default(),
         })
+    }
+
+    /// The same once they are idle, so that the flushes and compactions of earlier writes are included.
+    pub(crate) async fn once_idle(pids: &[u32]) -> Usage {
+        let mut usage = Usage::of(pids);
+        for _ in (0..IDLE_LOOKS_MAX).take_while(|_| !pids.is_empty()) {
+            tokio::time::sleep(IDLE_LOOK).await;
+            let before = std::mem::replace(&mut usage, Usage::of(pids));
+            if usage.since(before).cpu < IDLE_LOOK / 4 {
+                break;
+            }
+        }
+        usage
     }
 
     /// Usage since `earlier`.

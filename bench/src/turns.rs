@@ -77,15 +77,10 @@ impl Measured {
         let started = Instant::now();
         let length = Duration::from_secs(args.seconds);
         let record = drive::run(&self.target, args, Stretch { length, number: 2 * number + 1, ..warmup }).await;
-        self.turns.push(Turn {
-            clients,
-            record,
-            length: started.elapsed(),
-            client: Usage::of_self().since(client),
-            servers: Usage::of(&self.pids).since(servers),
-            load_average,
-            steal_percent: Processors::now().steal_percent_since(processors),
-        });
+        let (length, client) = (started.elapsed(), Usage::of_self().since(client));
+        let steal_percent = Processors::now().steal_percent_since(processors);
+        let servers = Usage::once_idle(&self.pids).await.since(servers);
+        self.turns.push(Turn { clients, record, length, client, servers, load_average, steal_percent });
     }
 
     /// The turns with so many clients.

@@ -27,9 +27,10 @@ def properties(values: dict[str, object]) -> list[str]:
 
 
 def connection(driver: str, address: str) -> list[str]:
-    """Without debug.pprof, go-ycsb would listen on a fixed port of every interface."""
+    """Without debug.pprof, go-ycsb would listen on a fixed port of every interface. Without writeallfields, its etcd
+    driver would replace a record by one field, while its TiKV driver writes all ten."""
     target = {"tikv.pd": address, "tikv.type": "txn"} if driver == "tikv" else {"etcd.endpoints": address}
-    common = {"threadcount": THREADS, "outputstyle": "json", "debug.pprof": "127.0.0.1:0"}
+    common = {"threadcount": THREADS, "outputstyle": "json", "debug.pprof": "127.0.0.1:0", "writeallfields": "true"}
     return [driver, *properties({**target, **common})]
 
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_channel::oneshot;
 use nokv_engine::WriteBatch;
-use nokv_proto::metapb::{Peer, RegionEpoch};
+use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
 use nokv_transport::{PeerId, RegionId, StoreId};
 use raft::ProgressState;
 
@@ -71,6 +71,20 @@ pub struct MembersRequest {
     pub changes: Vec<MemberChange>,
     /// Do it even if that loses the quorum of those that are known to be up, or adds a voter that has nothing yet.
     pub forced: bool,
+}
+
+impl MembersRequest {
+    /// The change that has to come first, if this one removes one of an even number of voters of `region`.
+    ///
+    /// A removed peer votes no more. Those who stay and have not learned of the commit still count it, and with one
+    /// more failure, or none if there were two voters, cannot elect a leader. A learner still answers them.
+    #[doc(hidden)]
+    pub fn demotion_before(&self, region: &Region) -> Option<Self> {
+        let [MemberChange::Remove(peer)] = self.changes[..] else { return None };
+        let mut voters = region.peers.iter().filter(|member| member.role() == PeerRole::Voter);
+        let is_needed = voters.clone().count().is_multiple_of(2) && voters.any(|member| member.id == peer.0);
+        is_needed.then(|| Self { changes: vec![MemberChange::Demote(peer)], ..self.clone() })
+    }
 }
 
 /// A change of one member.

@@ -7,6 +7,7 @@
 //! | `log_growth.rs` | the size of all logs of a store |
 //! | `races.rs` | orders of events that random runs seldom reach |
 //! | `recovery.rs` | recovery after the loss of a majority |
+//! | `removals.rs` | a voter is removed while the news of it is lost |
 //! | `repair.rs` | many regions get a new replica at once |
 //! | `scripts.rs` | the scripts of `testscripts/` |
 //! | `threads/` | stores on real threads |
@@ -19,6 +20,7 @@ mod log_growth;
 mod pipeline_full;
 mod races;
 mod recovery;
+mod removals;
 mod repair;
 mod scripts;
 mod threads;

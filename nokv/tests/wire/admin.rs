@@ -63,6 +63,8 @@ async fn a_region_is_split_moved_to_an_empty_store_and_gets_its_leader_there() {
     let gone = STORES.into_iter().find(|store| *store != leader).unwrap();
     let removed = done(&cluster, &["region", "remove-peer", &new_text, &gone.to_string()]).await;
     assert_eq!(removed["peers"].as_array().unwrap().len(), 3);
+    let conf_version = |region: &Value| region["epoch"]["conf_version"].as_u64().unwrap();
+    assert_eq!(conf_version(&removed), conf_version(&added) + 2, "one of four voters is demoted first");
     // Done already: nothing happens.
     done(&cluster, &["region", "add-peer", &new_text, "4"]).await;
     let transferred = done(&cluster, &["region", "transfer-leader", &new_text, "4"]).await;

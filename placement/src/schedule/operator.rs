@@ -117,7 +117,10 @@ impl Operator {
         if epoch.version != self.epoch.version {
             return Some("the region's range changed");
         }
-        if epoch.conf_ver != expected && !info.is_joint() {
+        // The leader may demote a voter before it removes it.
+        let demotions =
+            self.steps.iter().take(self.at + 1).filter(|step| matches!(step, Step::Remove(_))).count() as u64;
+        if !(expected..=expected + demotions).contains(&epoch.conf_ver) && !info.is_joint() {
             return Some("the region's membership was changed concurrently");
         }
         current.is_vain(info)

@@ -3,9 +3,25 @@
 
 use nokv_engine::Engine;
 use nokv_proto::metapb::{Region, RegionEpoch};
-use nokv_raftstore::{MemberChange, MembersRequest, PeerId, RegionExt, RegionId, StoreId};
+use nokv_raftstore::{MemberChange, MembersRequest, PeerId, Raftstore, RegionError, RegionExt, RegionId, StoreId};
 
-use super::{AdminError, RegionAdmin};
+use super::{AdminError, RegionAdmin, shown};
+
+/// Changes a region's members, in two steps where [one is not safe](MembersRequest::demotion_before). Returns the epoch
+/// before the last. After an error, the peer that was to be removed may be a learner.
+pub(crate) async fn change_members<E: Engine>(
+    raftstore: &Raftstore<E>,
+    mut request: MembersRequest,
+) -> Result<RegionEpoch, RegionError> {
+    let region = raftstore.region(request.region_id).map(|status| status.state.region.clone());
+    if let Some(demotion) = region.and_then(|region| request.demotion_before(&region)) {
+        raftstore.change_members(demotion).await?;
+        request.epoch.conf_ver += 1;
+        shown(raftstore, request.region_id, |region| region.epoch().conf_ver >= request.epoch.conf_ver).await;
+    }
+    let epoch = request.epoch;
+    raftstore.change_members(request).await.map(|()| epoch)
+}
 
 impl<E: Engine> RegionAdmin<E> {
     /// Changes a region's members. Returns the region, once this store has done it. A new peer of id 0 gets one that
@@ -24,9 +40,9 @@ impl<E: Engine> RegionAdmin<E> {
         for change in &mut changes {
             self.name(&region, change).await?;
         }
-        let epoch = region.epoch();
-        self.raftstore.change_members(MembersRequest { region_id, epoch, changes, forced }).await?;
-        let now = self.shown(region_id, |region| region.epoch().conf_ver > epoch.conf_ver).await;
+        let request = MembersRequest { region_id, epoch: region.epoch(), changes, forced };
+        let epoch = change_members(&self.raftstore, request).await?;
+        let now = shown(&self.raftstore, region_id, |region| region.epoch().conf_ver > epoch.conf_ver).await;
         Ok(now.unwrap_or(region))
     }
 

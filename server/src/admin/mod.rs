@@ -37,6 +37,7 @@ use tokio::time::{Instant, sleep};
 pub use self::belonging::emptied;
 pub use self::error::AdminError;
 pub use self::handshake::{PartEnded, StoreHandshake};
+pub(crate) use self::members::change_members;
 pub(crate) use self::shake_hands::meet;
 pub use self::shake_hands::shake_hands;
 pub use self::split::SplitKey;
@@ -87,19 +88,6 @@ impl<E: Engine> RegionAdmin<E> {
         }
     }
 
-    /// The region once this store shows it as `is_so` wants it: a change's waiter is notified by apply, a moment before
-    /// request threads see what came of it. If that takes long, the region as it is.
-    async fn shown(&self, region: RegionId, is_so: impl Fn(&Region) -> bool) -> Option<Region> {
-        let deadline = Instant::now() + SHOWN_WITHIN;
-        loop {
-            let found = self.raftstore.region(region).map(|status| status.state.region.clone());
-            if found.as_deref().is_some_and(&is_so) || Instant::now() >= deadline {
-                return found.map(|region| Region::clone(&region));
-            }
-            sleep(SHOWN_POLL).await;
-        }
-    }
-
     async fn draw_ids(&self, count: usize) -> Result<std::vec::IntoIter<u64>, AdminError> {
         if count == 0 {
             return Ok(Vec::new().into_iter());
@@ -123,5 +111,22 @@ impl<E: Engine> Clone for RegionAdmin<E> {
 impl<E: Engine> std::fmt::Debug for RegionAdmin<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RegionAdmin").field("store", &self.raftstore.store_id()).field("ids", &self.ids).finish()
+    }
+}
+
+/// The region once this store shows it as `is_so` wants it: a change's waiter is notified by apply, a moment before
+/// request threads see what came of it. If that takes long, the region as it is.
+async fn shown<E: Engine>(
+    raftstore: &Raftstore<E>,
+    region: RegionId,
+    is_so: impl Fn(&Region) -> bool,
+) -> Option<Region> {
+    let deadline = Instant::now() + SHOWN_WITHIN;
+    loop {
+        let found = raftstore.region(region).map(|status| status.state.region.clone());
+        if found.as_deref().is_some_and(&is_so) || Instant::now() >= deadline {
+            return found.map(|region| Region::clone(&region));
+        }
+        sleep(SHOWN_POLL).await;
     }
 }

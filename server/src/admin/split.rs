@@ -6,7 +6,7 @@ use nokv_engine::Engine;
 use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_raftstore::{NewRegion, PeerId, RegionExt, RegionId, SplitRequest};
 
-use super::{AdminError, RegionAdmin};
+use super::{AdminError, RegionAdmin, shown};
 
 /// Regions that one request may make: each is a record in one log entry, and campaigns at once.
 const NEW_REGIONS_MAX: usize = 256;
@@ -50,7 +50,7 @@ impl<E: Engine> RegionAdmin<E> {
         self.raftstore.split(SplitRequest { region_id, epoch, new }).await?;
         let mut regions = Vec::with_capacity(ids.len());
         for id in ids {
-            regions.extend(self.shown(id, |region| region.epoch().version > epoch.version).await);
+            regions.extend(shown(&self.raftstore, id, |region| region.epoch().version > epoch.version).await);
         }
         Ok(regions)
     }

@@ -96,7 +96,7 @@ impl<E: Engine> Checker<E> {
         if progress.iter().all(|it| it.peer.id == peer.id || (it.active && it.peer.role() == PeerRole::Voter)) {
             let changes = vec![MemberChange::Remove(PeerId(peer.id))];
             let request = MembersRequest { region_id, epoch: region.epoch(), changes, forced: false };
-            self.raftstore.change_members(request).await?;
+            crate::admin::change_members(&self.raftstore, request).await?;
             warn!(self.log, "removed an inconsistent replica"; "region" => region_id.0, "store" => store.0);
         }
         Ok(())

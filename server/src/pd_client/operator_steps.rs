@@ -94,5 +94,5 @@ async fn change_members<E: Engine>(
     change: MemberChange,
 ) -> Result<(), RegionError> {
     let request = MembersRequest { region_id, epoch, changes: vec![change], forced: false };
-    admin.raftstore().change_members(request).await
+    crate::admin::change_members(admin.raftstore(), request).await.map(drop)
 }

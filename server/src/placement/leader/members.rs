@@ -63,8 +63,8 @@ impl<E: Engine> Placement<E> {
         };
         let epoch = status.state.region.epoch();
         let request = MembersRequest { region_id: PLACEMENT_REGION, epoch, changes, forced: false };
-        match raftstore.change_members(request).await {
-            Ok(()) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
+        match crate::admin::change_members(raftstore, request).await {
+            Ok(_) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
             Err(why) => warn!(self.inner.log, "failed to change placement's members"; "step" => ?step, "why" => %why),
         }
     }

@@ -93,6 +93,16 @@ fn a_peer_without_data_tells_nobody_that_it_was_removed() {
 
 /// Runs for `ms` while store 3 is held. Its raft loop works, but apply tasks from a snapshot on stay in `stalled`.
 fn run_stalled(cluster: &mut Cluster, ms: u64, stalled: &mut Vec<ApplyTask>) -> Result<(), StoreError> {
+    run_stalling(cluster, ms, stalled, |task| matches!(task, ApplyTask::Snapshot(..)))
+}
+
+/// The same from the first task that `stalls` on.
+fn run_stalling(
+    cluster: &mut Cluster,
+    ms: u64,
+    stalled: &mut Vec<ApplyTask>,
+    stalls: fn(&ApplyTask) -> bool,
+) -> Result<(), StoreError> {
     for _ in 0..ms {
         cluster.run(Duration::from_millis(1));
         let node = cluster.node(3);
@@ -101,7 +111,7 @@ fn run_stalled(cluster: &mut Cluster, ms: u64, stalled: &mut Vec<ApplyTask>) -> 
         stalled.append(&mut batch.apply_first);
         node.write(&batch)?;
         stalled.extend(node.finish(&mut batch));
-        if !stalled.iter().any(|task| matches!(task, ApplyTask::Snapshot(..))) {
+        if !stalled.iter().any(stalls) {
             let reports = node.apply(std::mem::take(stalled))?;
             node.report(reports)?;
         }
@@ -147,4 +157,32 @@ fn the_parents_log_alone_says_that_a_split_is_committed() {
         let state = decode_hard_state(&node.log.state(1).unwrap().unwrap()).unwrap();
         assert!(state.commit >= split_index, "store {}: {state:?}", node.store);
     }
+}
+
+/// The merge may come back as a snapshot, and nobody would apply the split again.
+#[test]
+fn so_does_the_log_of_a_parent_that_a_merge_freezes_at_once() {
+    let config = Config { seed: 7, hibernate_after_ticks: 0, follower_lag_max: Duration::ZERO, ..Config::default() };
+    let mut cluster = Cluster::new(3, &[b"m"], config);
+    for region in [1, 2] {
+        cluster.node(1).parts.store.campaign_first(RegionId(region)).expect("it may campaign");
+        assert_eq!(cluster.elect(region), 1);
+    }
+    cluster.node(3).held = true;
+    let (split_index, mut stalled) = (cluster.node(1).status(2).last_index + 1, Vec::new());
+    let _outcome = cluster.node(1).split(2, 3, b"t");
+    run_stalling(&mut cluster, 500, &mut stalled, |_| true).unwrap();
+    let _outcome = cluster.node(1).merge(2, 1);
+    run_stalling(&mut cluster, 500, &mut stalled, |_| true).unwrap();
+    assert!(cluster.node(1).find(2).is_none(), "the others have merged it");
+
+    let node = cluster.node(3);
+    let reports = node.apply(stalled).unwrap();
+    node.report(reports).unwrap();
+    node.take_in().unwrap();
+    let batch = node.collect().unwrap();
+    node.write(&batch).unwrap();
+    assert!(node.find(3).is_some(), "the child may write its log from now on");
+    let state = decode_hard_state(&node.log.state(2).unwrap().unwrap()).unwrap();
+    assert!(state.commit >= split_index, "{state:?}");
 }

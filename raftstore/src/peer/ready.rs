@@ -22,6 +22,10 @@ impl Peer {
     /// log synced, then [`Peer::persisted`].
     pub fn collect(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.now = now;
+        // Also if a merge has frozen it since: it takes part in nothing, but its children do.
+        if self.written.take_split() && !failpoint::is_on(FORGET_COMMIT_BEHIND_SPLIT) {
+            self.write_commit(batch);
+        }
         if self.removing.is_none() {
             self.collect_ready(now, batch)?;
             self.send_kept(batch);
@@ -39,9 +43,6 @@ impl Peer {
             self.raw.mut_store().compact(index, term, &mut batch.log);
         }
         self.raw.mut_store().compact_once_more(&mut batch.log);
-        if self.written.take_split() && !failpoint::is_on(FORGET_COMMIT_BEHIND_SPLIT) {
-            self.write_commit(batch);
-        }
         let owed = self.pay_commit(batch);
         if self.apply.backlog_bytes() > self.config.apply_backlog_bytes_max || !self.raw.has_ready() {
             return Ok(());

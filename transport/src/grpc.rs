@@ -17,6 +17,7 @@ mod queue;
 mod receive;
 mod snapshot_receive;
 mod snapshot_send;
+mod snapshot_transfers;
 mod speakers;
 mod wire;
 

@@ -49,6 +49,7 @@
 //! | `grpc/speakers.rs` | one process at a time speaks for a store |
 //! | `grpc/receive.rs` | the service that receives other nodes' messages |
 //! | `grpc/snapshot_send.rs`, `grpc/snapshot_receive.rs` | a snapshot's own connection, both ends |
+//! | `grpc/snapshot_transfers.rs` | snapshots that are being received, and outlast a broken connection |
 //! | `grpc/counters.rs` | the counters, and their names |
 //!
 //! # Invariants

@@ -12,6 +12,12 @@ pub trait SnapshotSource: fmt::Debug + Send {
     /// # Errors
     /// The snapshot cannot be read any further; a text for the log. The receiver drops what it has.
     fn next_chunk(&mut self) -> Result<Option<Bytes>, String>;
+
+    /// Goes back to the first chunk, so that a transfer can be resumed. False if it cannot give the same ones again.
+    #[doc(hidden)]
+    fn rewind(&mut self) -> bool {
+        false
+    }
 }
 
 /// The receiving end of a snapshot's chunks. Called on threads that may wait for the disk. Dropped before the end, it

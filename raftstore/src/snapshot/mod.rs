@@ -9,9 +9,9 @@
 //! 1. Make: raft asks `log_storage.rs::snapshot`, which has none. When it is the region's turn,
 //!    `store/snapshots.rs::make_snapshots` has the apply loop take a view, and `peer/snapshot.rs::snapshot_made` keeps
 //!    it for all peers that need one.
-//! 2. Send: `peer/snapshot.rs::send_snapshot`, on a connection of its own. Raft learns of the end in any case
-//!    (`peer/snapshot.rs::snapshot_sent`). If the leader crashes, the receiver drops what it has, and the next one
-//!    sends its own.
+//! 2. Send: `peer/snapshot.rs::send_snapshot`, on a connection of its own; the network resumes it if that breaks. Raft
+//!    learns of the end in any case (`peer/snapshot.rs::snapshot_sent`). If the leader crashes, the next one sends its
+//!    own.
 //! 3. Receive: `snapshot/sink.rs::finish` passes on only what is whole and durable.
 //! 4. Wait: `peer/snapshot.rs::take_due_snapshot` returns it once all entries before it are applied;
 //!    `store/snapshots.rs::restore` sees to it that no other region here owns a part of its range. Up to here a crash

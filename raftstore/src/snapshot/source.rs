@@ -28,9 +28,7 @@ impl<V: ReadView> ViewContent<V> {
 
 impl<V: ReadView> SnapshotContent for ViewContent<V> {
     fn open(&self, chunk_bytes: usize) -> Box<dyn SnapshotSource> {
-        let start = self.region().start_key.to_vec();
-        let counting = Counting::default();
-        Box::new(ViewSource { shared: self.shared.clone(), chunk_bytes, at: Some((0, start)), ended: false, counting })
+        Box::new(ViewSource::new(self.shared.clone(), chunk_bytes))
     }
 }
 
@@ -45,6 +43,11 @@ struct ViewSource<V> {
 }
 
 impl<V: ReadView> ViewSource<V> {
+    fn new(shared: Arc<(V, Region)>, chunk_bytes: usize) -> Self {
+        let at = Some((0, shared.1.start_key.to_vec()));
+        Self { shared, chunk_bytes, at, ended: false, counting: Counting::default() }
+    }
+
     /// The next batch, empty at the end.
     fn read(&mut self) -> Result<(WriteBatch, u64)> {
         let (mut batch, mut records) = (WriteBatch::new(), 0);
@@ -80,6 +83,11 @@ impl<V: ReadView> SnapshotSource for ViewSource<V> {
         }
         self.counting.add(batch.as_slice(), records);
         Ok(Some(chunk::data(batch.as_slice())))
+    }
+
+    fn rewind(&mut self) -> bool {
+        *self = Self::new(self.shared.clone(), self.chunk_bytes);
+        true
     }
 }
 

@@ -18,6 +18,7 @@ use super::drive::Driver;
 use super::link::{Link, LinkState};
 use super::options::GrpcOptions;
 use super::receive::RaftTransportService;
+use super::snapshot_transfers::Transfers;
 use super::speakers::Speakers;
 use crate::doorkeeper::OpenDoor;
 use crate::tls::Tls;
@@ -43,6 +44,7 @@ pub struct GrpcNetwork {
     pub(super) snapshot_permits: Semaphore,
     /// The same for those that are received.
     pub(super) receive_permits: Semaphore,
+    pub(super) transfers: Transfers,
     inbox: Arc<InboxSlot>,
     /// Of this network itself, for the tasks that send snapshots.
     this: Weak<GrpcNetwork>,
@@ -82,6 +84,7 @@ impl GrpcNetwork {
             this: this.clone(),
             snapshot_permits: Semaphore::new(options.snapshots_sending_max),
             receive_permits: Semaphore::new(options.snapshots_sending_max),
+            transfers: Transfers::default(),
             store,
             options,
             counters: NodeCounters::default(),

@@ -230,7 +230,7 @@ impl RaftTransport for RaftTransportService {
         if let Some(hello) = heard(&request)? {
             self.judge(hello).await.map_err(Status::failed_precondition)?;
         }
-        self.receive_snapshot(request.into_inner()).await.map(Response::new)
+        self.receive_snapshot(request.into_inner()).await
     }
 }
 

@@ -1,26 +1,78 @@
 //! Sending a snapshot: a task, a connection and a stream of its own, so that nothing else waits behind it. A chunk is
-//! read only when the one before it is on its way, and no faster than the rate allows.
+//! read only when the one before it is on its way, and no faster than the rate allows. If the connection breaks, the
+//! receiver is asked how far it has come, and a new connection goes on from there.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use nokv_proto::nokvpb::SnapshotChunk;
 use nokv_proto::nokvpb::raft_transport_client::RaftTransportClient;
 use nokv_proto::raft_serverpb::RaftMessage;
+use parking_lot::Mutex;
 use slog::{debug, info, warn};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status};
 
 use super::connect::{connect, whole_story};
 use super::hello::say_hello;
 use super::network::GrpcNetwork;
-use crate::{OutgoingSnapshot, SnapshotSource, StoreId};
+use super::snapshot_transfers::{PROGRESS_HEADER, RESUME_TIME_MAX};
+
+use crate::{Channel, OutgoingSnapshot, SnapshotSource, StoreId};
 
 /// Number of chunks that are read ahead of the connection.
 const CHUNKS_AHEAD: usize = 2;
+/// Pause between two attempts to resume.
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
+
+/// A source, and the number of its next chunk.
+struct Chunks(Arc<Mutex<(Box<dyn SnapshotSource>, u64)>>);
+
+impl Chunks {
+    /// The chunk `number`; `None` behind the last.
+    async fn read(&self, number: u64) -> Result<Option<Bytes>, String> {
+        let shared = self.0.clone();
+        let read = tokio::task::spawn_blocking(move || {
+            let (source, next) = &mut *shared.lock();
+            if number < *next {
+                *next =
+                    source.rewind().then_some(0).ok_or("the connection broke, and the snapshot cannot be resumed")?;
+            }
+            loop {
+                let chunk = source.next_chunk()?;
+                *next += 1;
+                if *next > number || chunk.is_none() {
+                    return Ok(chunk);
+                }
+            }
+        });
+        read.await.map_err(|error| error.to_string())?
+    }
+}
+
+/// Why a connection has not brought a snapshot to its end.
+enum Failure {
+    Broken(String),
+    Final(String),
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::FailedPrecondition | Code::ResourceExhausted | Code::InvalidArgument => {
+                Self::Final(status.message().to_owned())
+            }
+            code @ (Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented) => {
+                Self::Final(format!("{code:?}: {}", whole_story(&status)))
+            }
+            code => Self::Broken(format!("{code:?}: {}", whole_story(&status))),
+        }
+    }
+}
 
 impl GrpcNetwork {
     pub(super) fn begin_snapshot(self: Arc<Self>, to: StoreId, message: RaftMessage, snapshot: OutgoingSnapshot) {
@@ -59,38 +111,85 @@ impl GrpcNetwork {
         message: RaftMessage,
         source: Box<dyn SnapshotSource>,
     ) -> Result<(), String> {
+        let (chunks, region) = (Chunks(Arc::new(Mutex::new((source, 0)))), message.region_id);
+        let mut first = SnapshotChunk { message: Some(message), transfer: rand::random(), ..SnapshotChunk::default() };
+        let (mut client, mut advanced) = (self.dial(to).await?, Instant::now());
+        loop {
+            debug!(self.logger, "sending a snapshot"; "to" => to.0, "region" => region, "skipped" => first.skipped);
+            let why = match self.send_rest(client, to, first.clone(), &chunks).await {
+                Ok(()) => return Ok(()),
+                Err(Failure::Final(why)) => return Err(why),
+                Err(Failure::Broken(why)) => why,
+            };
+            let progress = timeout(RESUME_TIME_MAX, self.await_progress(to, &first)).await;
+            let Ok(Some((next, arrived @ 1..))) = progress else { return Err(why) };
+            if arrived > first.skipped {
+                advanced = Instant::now();
+            } else if advanced.elapsed() > RESUME_TIME_MAX {
+                return Err(why);
+            }
+            (client, first.skipped) = (next, arrived);
+        }
+    }
+
+    async fn dial(&self, to: StoreId) -> Result<RaftTransportClient<Channel>, String> {
         let address = self.book.get(to).ok_or("no address is known for the store")?;
-        let channel = connect(&address, &self.options, self.tls()).await?;
-        debug!(self.logger, "sending a snapshot"; "to" => to.0, "region" => message.region_id);
-        let (chunks, waiting) = mpsc::channel(CHUNKS_AHEAD);
-        let mut client = RaftTransportClient::new(channel);
+        Ok(RaftTransportClient::new(connect(&address, &self.options, self.tls()).await?))
+    }
+
+    /// A new connection, and the number of chunks that have arrived. `None` if the receiver does not tell.
+    async fn await_progress(&self, to: StoreId, first: &SnapshotChunk) -> Option<(RaftTransportClient<Channel>, u64)> {
+        loop {
+            if let Ok(mut client) = self.dial(to).await {
+                let question = SnapshotChunk { asks_progress: true, ..first.clone() };
+                let mut request = Request::new(tokio_stream::once(question));
+                say_hello(&mut request, self.doorkeeper().as_ref(), to).ok()?;
+                match client.image(request).await.map_err(Failure::from) {
+                    Ok(answer) => {
+                        return Some((client, answer.metadata().get(PROGRESS_HEADER)?.to_str().ok()?.parse().ok()?));
+                    }
+                    Err(Failure::Final(_)) => return None,
+                    Err(Failure::Broken(_)) => {}
+                }
+            }
+            sleep(RESUME_PAUSE).await;
+        }
+    }
+
+    async fn send_rest(
+        &self,
+        mut client: RaftTransportClient<Channel>,
+        to: StoreId,
+        first: SnapshotChunk,
+        chunks: &Chunks,
+    ) -> Result<(), Failure> {
+        let (sender, waiting) = mpsc::channel(CHUNKS_AHEAD);
         let mut request = Request::new(ReceiverStream::new(waiting));
-        say_hello(&mut request, self.doorkeeper().as_ref(), to)?;
+        say_hello(&mut request, self.doorkeeper().as_ref(), to).map_err(Failure::Final)?;
         let mut answer = pin!(client.image(request));
         let answered = tokio::select! {
             answered = &mut answer => answered,
-            pumped = self.pump(message, source, chunks) => {
+            pumped = self.pump(first, chunks, sender) => {
                 // A snapshot that breaks off has no last chunk, so the receiver knows that it is not whole.
-                pumped?;
+                pumped.map_err(Failure::Final)?;
                 answer.await
             }
         };
-        answered.map(drop).map_err(|status| describe(&status))
+        Ok(answered.map(drop)?)
     }
 
     /// Reads the chunks and passes them on. Ends without an error when nobody takes them any more.
     async fn pump(
         &self,
-        message: RaftMessage,
-        mut source: Box<dyn SnapshotSource>,
-        chunks: mpsc::Sender<SnapshotChunk>,
+        first: SnapshotChunk,
+        chunks: &Chunks,
+        sender: mpsc::Sender<SnapshotChunk>,
     ) -> Result<(), String> {
-        let first = SnapshotChunk { message: Some(message), ..SnapshotChunk::default() };
-        let mut next = Some(first);
+        let (mut number, mut next) = (first.skipped, Some(first));
         let mut not_before = Instant::now();
         while let Some(chunk) = next {
             let bytes = chunk.data.len();
-            match timeout(self.options.snapshot_stall_timeout, chunks.send(chunk)).await {
+            match timeout(self.options.snapshot_stall_timeout, sender.send(chunk)).await {
                 Ok(Ok(())) => self.counters.snapshot_sent_bytes.add(bytes),
                 Ok(Err(_)) => return Ok(()),
                 Err(_) => {
@@ -99,13 +198,8 @@ impl GrpcNetwork {
             }
             not_before = not_before.max(Instant::now()) + self.time_for(bytes);
             sleep_until(not_before).await;
-            let read = tokio::task::spawn_blocking(move || {
-                let chunk = source.next_chunk();
-                (source, chunk)
-            });
-            let (back, chunk) = read.await.map_err(|error| error.to_string())?;
-            source = back;
-            next = chunk?.map(|data| SnapshotChunk { message: None, data });
+            next = chunks.read(number).await?.map(|data| SnapshotChunk { data, ..SnapshotChunk::default() });
+            number += 1;
         }
         Ok(())
     }
@@ -115,12 +209,5 @@ impl GrpcNetwork {
             0 => Duration::ZERO,
             rate => Duration::from_secs_f64(bytes as f64 / rate as f64),
         }
-    }
-}
-
-fn describe(status: &Status) -> String {
-    match status.code() {
-        Code::FailedPrecondition | Code::ResourceExhausted | Code::InvalidArgument => status.message().to_owned(),
-        _ => format!("{:?}: {}", status.code(), whole_story(status)),
     }
 }

@@ -24,4 +24,6 @@ mod memory_rig;
 #[cfg(feature = "grpc")]
 mod moving;
 mod recorder;
+#[cfg(feature = "grpc")]
+mod resumed;
 mod snapshots;

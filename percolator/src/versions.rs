@@ -153,6 +153,24 @@ pub fn newest_commit<V: ReadView>(view: &V, key: &Key) -> Result<Option<Timestam
     Ok(None)
 }
 
+/// Timestamp of the newest put of `key` above `after` and at or below `version`, even if it was deleted since.
+///
+/// # Errors
+/// See [`crate::Error`].
+pub fn last_put<V: ReadView>(view: &V, key: &Key, after: Timestamp, version: Timestamp) -> Result<Option<Timestamp>> {
+    if after >= version {
+        return Ok(None);
+    }
+    let mut versions = Versions::between(view, key, version, after.next())?;
+    while let Some((at, record)) = versions.record()? {
+        if record.kind == WriteKind::Put {
+            return Ok(Some(at));
+        }
+        versions.older()?;
+    }
+    Ok(None)
+}
+
 /// Value of `key` once the transaction of its `lock` is committed.
 pub(crate) fn locked_value<V: ReadView>(view: &V, key: &Key, lock: Lock) -> Result<Option<Found>> {
     if lock.kind != LockKind::Put {

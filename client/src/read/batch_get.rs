@@ -37,7 +37,7 @@ impl Client {
         keys: impl IntoIterator<Item = K>,
     ) -> Result<(BTreeMap<Bytes, Bytes>, Vec<Bytes>)> {
         let keys = self.checked(keys)?;
-        let point = Point { at: Timestamp::MAX, with_version: false };
+        let point = Point::value(Timestamp::MAX);
         let Read { found, left } = self.read_batches(keys, point, &self.budget("get")).await?;
         Ok((found.into_iter().map(|(key, found)| (key, found.value)).collect(), left))
     }
@@ -50,7 +50,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn batch_get_unlocked_at(&self, keys: Vec<Bytes>, at: Timestamp) -> Result<(Vec<Pair>, Vec<Bytes>)> {
         keys.iter().try_for_each(|key| self.check_key(key))?;
-        let point = Point { at, with_version: false };
+        let point = Point::value(at);
         let Read { found, mut left } = self.read_batches(keys, point, &self.budget("batch get")).await?;
         let mut found: Vec<Pair> = found.into_iter().map(|(key, found)| (key, found.value)).collect();
         found.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));

@@ -34,9 +34,19 @@ pub struct Versioned {
 pub(crate) struct Point {
     pub(crate) at: Timestamp,
     pub(crate) with_version: bool,
+    /// Unless zero: a value that was put after it is found even if it was deleted since, but empty.
+    put_after: Timestamp,
 }
 
 impl Point {
+    pub(crate) fn value(at: Timestamp) -> Self {
+        Self { at, with_version: false, put_after: Timestamp::ZERO }
+    }
+
+    pub(crate) fn with_version(at: Timestamp) -> Self {
+        Self { with_version: true, ..Self::value(at) }
+    }
+
     /// A value as a store returned it.
     ///
     /// # Errors
@@ -66,7 +76,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn get_at(&self, key: impl AsRef<[u8]>, version: Timestamp) -> Result<Option<Bytes>> {
-        let point = Point { at: version, with_version: false };
+        let point = Point::value(version);
         Ok(self.get_point(key.as_ref(), point).await?.map(|found| found.value))
     }
 
@@ -83,7 +93,18 @@ impl Client {
     /// # Errors
     /// As [`Client::get_with_version`].
     pub async fn get_with_version_at(&self, key: impl AsRef<[u8]>, at: Timestamp) -> Result<Option<Versioned>> {
-        self.get_point(key.as_ref(), Point { at, with_version: true }).await
+        self.get_point(key.as_ref(), Point::with_version(at)).await
+    }
+
+    /// True if `key` was put after `after` and up to `at`, even if it was deleted again. Stores of release 0.3 do not
+    /// notice a put that was deleted.
+    ///
+    /// # Errors
+    /// As [`Client::get_with_version_at`], for both timestamps.
+    #[doc(hidden)]
+    pub async fn was_put_between(&self, key: &[u8], after: Timestamp, at: Timestamp) -> Result<bool> {
+        let found = self.get_point(key, Point { put_after: after, ..Point::with_version(at) }).await?;
+        Ok(found.is_some_and(|found| found.version > after))
     }
 
     async fn get_point(&self, key: &[u8], point: Point) -> Result<Option<Versioned>> {
@@ -109,7 +130,7 @@ impl Client {
         keys: impl IntoIterator<Item = K>,
         version: Timestamp,
     ) -> Result<BTreeMap<Bytes, Bytes>> {
-        let found = self.batch_get_points(keys, Point { at: version, with_version: false }).await?;
+        let found = self.batch_get_points(keys, Point::value(version)).await?;
         Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
     }
 
@@ -122,15 +143,17 @@ impl Client {
         keys: impl IntoIterator<Item = K>,
         at: Timestamp,
     ) -> Result<BTreeMap<Bytes, Versioned>> {
-        self.batch_get_points(keys, Point { at, with_version: true }).await
+        self.batch_get_points(keys, Point::with_version(at)).await
     }
 
     /// Reads one key, resolving or waiting for the locks in the way.
     pub(crate) async fn read(&self, key: Bytes, point: Point, budget: &mut Budget) -> Result<Option<Versioned>> {
         let encoded = Key::encode(&key);
         let (context, need_commit_ts) = (self.inner.read_tags.context(point.at), point.with_version);
-        let mut request = kvrpcpb::GetRequest { context, key, version: point.at.0, need_commit_ts };
-        let (mut from, mut first_owner) = (self.inner.options.read_from, None);
+        let nokv_put_after = point.put_after.0;
+        let mut request = kvrpcpb::GetRequest { context, key, version: point.at.0, need_commit_ts, nokv_put_after };
+        let mut from = if nokv_put_after == 0 { self.inner.options.read_from } else { ReadFrom::Leader };
+        let mut first_owner = None;
         loop {
             let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
             let Some(answer) = self.admit(answer).await? else { continue };

@@ -55,6 +55,11 @@ impl Transaction {
         self.record(|reads| reads.add_expiry(key, expires_at_ms));
     }
 
+    /// Makes a serializable transaction fail if `key` is put after `after`, even if it is deleted before the commit.
+    pub fn commit_before_put(&self, key: &[u8], after: Timestamp) {
+        self.record(|reads| _ = reads.unput.insert(Bytes::copy_from_slice(key), after));
+    }
+
     /// Locks the keys that a pessimistic transaction writes, so that earlier writes to them are no write conflict.
     ///
     /// # Errors

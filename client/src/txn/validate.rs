@@ -13,7 +13,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Either, select, try_join};
+use futures_util::future::{BoxFuture, Either, select, try_join3};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_percolator::{Key, ShownKey, Timestamp, failpoint};
 use nokv_proto::kvrpcpb::{self, LockInfo};
@@ -97,7 +97,8 @@ impl Client {
             if let Some(key) = reads.expired_at(commit_ts) {
                 return Err(validation.failure(format!("key {} expired after it was read", ShownKey::new(key))));
             }
-            let checks = pin!(try_join(validation.check_keys(budget), validation.check_ranges(budget)));
+            let (keys, ranges) = (validation.check_keys(budget), validation.check_ranges(budget));
+            let checks = pin!(try_join3(keys, ranges, validation.check_unput(budget)));
             match select(checks, pin!(self.extend_locks(transaction, budget))).await {
                 Either::Left((checked, _)) => checked.map(drop),
                 Either::Right((never, _)) => match never {},
@@ -115,6 +116,12 @@ impl Client {
             let _ = self.heart_beat(transaction.start_ts, &transaction.primary.user, ttl_ms).await;
         }
     }
+}
+
+/// The lock that is in the way of a read. Any other error refuses it.
+fn lock_of(error: &kvrpcpb::KeyError, address: &str) -> Result<LockInfo> {
+    let refused = || Error::Refused { address: address.to_owned(), reason: key_error::words(error) };
+    error.locked.clone().ok_or_else(refused)
 }
 
 impl Validation<'_> {
@@ -144,8 +151,7 @@ impl Validation<'_> {
         let kvrpcpb::BatchGetResponse { error, mut pairs, .. } = response;
         let mut locks = Vec::new();
         for error in error.into_iter().chain(pairs.iter_mut().filter_map(|pair| pair.error.take())) {
-            let refused = || Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) };
-            locks.push(error.locked.clone().ok_or_else(refused)?);
+            locks.push(lock_of(&error, &route.address)?);
         }
         if !locks.is_empty() {
             self.clear(locks, &route.address, &mut budget).await?;
@@ -168,15 +174,41 @@ impl Validation<'_> {
         if failpoint::is_on(SKIP_RANGE_VALIDATION) {
             return Ok(());
         }
-        let mut running = FuturesUnordered::new();
+        let mut checks = Vec::new();
         for ((start, end, _), read) in &self.reads.ranges {
+            checks.push((ScanRange { start: start.clone(), end: end.clone() }, *read));
+        }
+        self.check_all(checks, |(range, read)| self.check_range(range, read, budget.clone())).await
+    }
+
+    async fn check_unput(&self, budget: &Budget) -> Result<()> {
+        let keys = Vec::from_iter(self.reads.unput.clone());
+        self.check_all(keys, |(key, after)| self.check_not_put(key, after, budget.clone())).await
+    }
+
+    async fn check_all<T, F: Future<Output = Result<()>>>(&self, items: Vec<T>, check: impl Fn(T) -> F) -> Result<()> {
+        let mut running = FuturesUnordered::new();
+        for item in items {
             if running.len() >= self.client.options().concurrency {
                 running.next().await.transpose()?;
             }
-            running.push(self.check_range(ScanRange { start: start.clone(), end: end.clone() }, *read, budget.clone()));
+            running.push(check(item));
         }
         while running.next().await.transpose()?.is_some() {}
         Ok(())
+    }
+
+    async fn check_not_put(&self, key: Bytes, after: Timestamp, mut budget: Budget) -> Result<()> {
+        let (context, version, encoded) = (self.context(), self.at.0, Key::encode(&key));
+        let request = kvrpcpb::GetRequest { context, key, version, need_commit_ts: true, nokv_put_after: after.0 };
+        loop {
+            let (route, response) = self.client.call(encoded.as_encoded(), &request, &mut budget).await?;
+            match response.error {
+                Some(error) => self.clear(vec![lock_of(&error, &route.address)?], &route.address, &mut budget).await?,
+                None if response.commit_ts <= after.0 => return Ok(()),
+                None => return Err(self.failure(format!("key {} was written", ShownKey::new(&request.key)))),
+            }
+        }
     }
 
     /// Reads `range` page by page, but at most one row more than it had.

@@ -1,9 +1,9 @@
-//! The keys of a range that may have changed between two timestamps, for the expiry sweep.
-//! A locked key counts as changed, so the caller need not resolve locks to learn that nothing else has.
+//! What has changed between two timestamps: the keys of a range, for the expiry sweep, and the last put of one key.
+//! In a range, a locked key counts as changed, so the caller need not resolve locks to learn that nothing else has.
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView, SkippingCursor, Wanted};
-use nokv_percolator::{Key, Reply, Timestamp};
+use nokv_percolator::{Found, Get, Key, Reply, Timestamp, last_put};
 use nokv_raftstore::{RegionView, RequestContext};
 
 use super::read::clip;
@@ -65,6 +65,23 @@ impl<V: ReadView> Steps for Listing<V> {
 }
 
 impl<E: Engine> Executor<E> {
+    /// The last put after `after`, without its value, of a key that `get` has found absent. That read has waited for
+    /// the commits up to its timestamp.
+    pub(crate) async fn last_put(
+        &self,
+        context: &RequestContext,
+        get: &Get,
+        after: Timestamp,
+    ) -> Result<Reply<Option<Found>>, ExecuteError> {
+        let view = self.view(context, [get.key.as_encoded()]).await?;
+        if let Err(error) = self.check_view(&view, after.min(get.read.version))? {
+            return Ok(Err(error));
+        }
+        let put =
+            self.noted(context.region_id, self.checked(last_put(&view.view, &get.key, after, get.read.version)))?;
+        Ok(Ok(put.map(|commit_ts| Found { value: Bytes::new(), commit_ts })))
+    }
+
     /// The first keys of a forward scan that may have changed after `since`, and whether the deleted ones are among
     /// them. Garbage collection removes deletions, but never the newest record of a key that exists.
     pub(crate) async fn changed_keys(

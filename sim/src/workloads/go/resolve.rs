@@ -50,7 +50,7 @@ impl GoClient {
             let request = |context| {
                 let (resolved_locks, committed_locks) = (known.resolved_locks.clone(), known.committed_locks.clone());
                 let context = Some(Context { resolved_locks, committed_locks, ..context });
-                kvrpcpb::GetRequest { context, key: key.to_owned().into(), version: version.0, need_commit_ts: false }
+                kvrpcpb::GetRequest { context, key: key.to_owned().into(), version: version.0, ..Default::default() }
             };
             let answer = self.calls.ask(key, request, <ClientLink as Rpc>::kv_get).await?;
             let Some(error) = answer.error else { return Some(answer) };

@@ -28,6 +28,11 @@ impl Waits {
         self.trusted + Duration::from_secs(1)
     }
 
+    /// Age of a removal below which its name is not used again at once. It is over when the removal is reported.
+    pub(crate) fn remembered_ms(&self) -> u64 {
+        self.trusted.as_millis() as u64 + 500
+    }
+
     /// Time from an index's record until new transactions maintain it: all know it then, even retried ones.
     pub(crate) fn maintained_after_ms(&self) -> u64 {
         (self.trusted + self.write_time_max).as_millis() as u64 + 1_000

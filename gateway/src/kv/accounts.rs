@@ -3,7 +3,9 @@
 //!
 //! Buckets from before accounts had a part lie elsewhere, and stay there: they are found under the same names.
 
-use nokv_client::{Client, Error, Isolation, ScanRange, Transaction};
+use bytes::Bytes;
+use futures_util::future::try_join;
+use nokv_client::{Client, Error, Isolation, Refusal, ScanRange, Timestamp, Transaction};
 use nokv_spaces::{AccountId, Database, Directory, Dropped, Kind, Lifetime, Space, SpaceId};
 
 use super::error::{KvError, Result};
@@ -71,12 +73,35 @@ pub(crate) async fn add(transaction: &mut Transaction, directory: Directory<'_>,
     Ok(id)
 }
 
-/// The account's part, which is made if there is none.
-pub(crate) async fn find_or_add(transaction: &mut Transaction, account: &str) -> Result<(AccountId, bool)> {
-    match find(transaction, account).await? {
-        Some(id) => Ok((id, false)),
-        None => Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true)),
+/// Waits until no gateway acts on a deleted record of a name that is absent at `now`, under one of `keys`. What it
+/// wrote after the name is given out again would be acknowledged, and lost.
+pub(crate) async fn outlast_caches(client: &Client, keys: &[Bytes], now: Timestamp) -> Result<()> {
+    let then = Timestamp::compose(now.physical_ms().saturating_sub(WAITS.remembered_ms()), 0);
+    for key in keys {
+        match try_join(client.get_at(key, then), client.was_put_between(key, then, now)).await {
+            Ok((Some(_), _) | (_, true)) => {
+                tokio::time::sleep(WAITS.removed_after()).await;
+                break;
+            }
+            // Old versions are kept for less time than gateways remember.
+            Err(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })) => {}
+            outcome => _ = outcome?,
+        }
     }
+    Ok(())
+}
+
+/// The account's part, which is made if there is none.
+pub(crate) async fn find_or_add(
+    client: &Client,
+    transaction: &mut Transaction,
+    account: &str,
+) -> Result<(AccountId, bool)> {
+    if let Some(id) = find(transaction, account).await? {
+        return Ok((id, false));
+    }
+    outlast_caches(client, &[Directory::ACCOUNTS.key(account)], transaction.start_ts()).await?;
+    Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true))
 }
 
 /// Gives an account of this name a part, if it has none.
@@ -88,9 +113,9 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
         ));
     }
     let made = client.run(|transaction, _attempt| {
-        let account = account.to_owned();
+        let (client, account) = (client.clone(), account.to_owned());
         Box::pin(async move {
-            let (id, is_new) = find_or_add(transaction, &account).await?;
+            let (id, is_new) = find_or_add(&client, transaction, &account).await?;
             let directory = earlier_buckets(&account);
             let (start, end) = directory.names();
             let records = transaction.scan(ScanRange { start, end }, usize::MAX).await?;

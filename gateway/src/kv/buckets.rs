@@ -1,5 +1,6 @@
 //! Buckets: spaces of an account, by name. A gateway remembers for a few seconds where a name leads; whoever removes a
-//! bucket waits for longer than that, so that nothing is written into one that is reported as removed.
+//! bucket waits for longer than that, and so does whoever uses its name again: nothing is written into one that is
+//! reported as removed or replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +12,7 @@ use nokv_spaces::{AccountId, Directory, Dropped, Index, Kind, Layout, Space, Spa
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, to_its_end};
+use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, outlast_caches, to_its_end};
 use super::bucket::Bucket;
 use super::distribution::Distribution;
 use super::error::{KvError, Result};
@@ -162,6 +163,7 @@ impl Buckets {
         }
         let made = client.run(|transaction, _attempt| {
             let (name, distribution, indexes) = (name.clone(), distribution.clone(), indexes.clone());
+            let client = client.clone();
             Box::pin(async move {
                 if let Some((directory, bucket)) = name.find(transaction).await? {
                     distribution.check(bucket.layout.sharding.as_ref())?;
@@ -171,8 +173,10 @@ impl Buckets {
                     }
                     return Ok::<_, KvError>(None);
                 }
-                let (account, _) = find_or_add(transaction, &name.account).await?;
+                let (account, _) = find_or_add(&client, transaction, &name.account).await?;
                 let directory = Directory::of(account, Kind::Space);
+                let keys = [directory, earlier_buckets(&name.account)].map(|directory| directory.key(&name.bucket));
+                outlast_caches(&client, &keys, transaction.start_ts()).await?;
                 let id = add(transaction, directory, &name.bucket).await?;
                 let indexes = first_indexes(&indexes.unwrap_or_default(), transaction);
                 let space = Space { account, kind: Kind::Space, id };

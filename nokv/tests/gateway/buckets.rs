@@ -95,3 +95,19 @@ fn a_removed_bucket_is_gone_for_every_gateway_and_its_name_begins_anew() {
     served.ask("PUT", CARTS, &[], "");
     assert_eq!(served.ask("GET", &key, &[], "").status, 404);
 }
+
+#[test]
+fn a_bucket_that_is_created_during_its_deletion_keeps_the_writes_of_every_gateway() {
+    let served = Served::start(2);
+    let key = format!("{CARTS}/kv/alice");
+    served.ask("PUT", CARTS, &[], "");
+    for value in ["new", "newer"] {
+        assert_eq!(served.gateways[1].ask("PUT", &key, &[], "old").status, 204);
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_eq!(served.ask("DELETE", CARTS, &[], "").status, 204));
+            until("the bucket is created again", || served.ask("PUT", CARTS, &[], "").status == 201);
+            assert_eq!(served.gateways[1].ask("PUT", &key, &[], value).status, 204);
+        });
+        assert_eq!(served.ask("GET", &key, &[], "").text(), value);
+    }
+}

@@ -18,9 +18,6 @@ const LOSSES_TO_LOCK: u32 = 2;
 const LOSSES_TO_PAUSE: u32 = 3;
 /// An attempt that lost after this time is not repeated optimistically.
 const SLOW: Duration = Duration::from_millis(100);
-/// Attempts lost to an expiring key after which keys may expire between a read and the commit: no lock prevents that.
-/// One is enough if the deadline leaves no time for two more attempts.
-const LOSSES_TO_IGNORE_EXPIRY: u32 = 8;
 /// Attempts that were denied permission, after which no keys are locked. After the first, only written keys are.
 const DENIALS_TO_STOP_LOCKING: u32 = 2;
 /// Keys that are locked one by one, in order. The store queues such requests, and they cannot deadlock.
@@ -32,10 +29,8 @@ pub(crate) struct Contention {
     retry: ConflictRetry,
     deadline: Instant,
     attempt_began: Instant,
-    last_attempt: Duration,
     /// Attempts lost to other transactions.
     losses: u32,
-    expiry_losses: u32,
     denials: u32,
 }
 
@@ -46,7 +41,6 @@ pub(crate) struct Strategy {
     locks_until: Option<Instant>,
     /// False once permission was denied: a lock needs write permission.
     pub(crate) may_lock_reads: bool,
-    ignores_expiry: bool,
 }
 
 /// The transaction of one attempt.
@@ -68,9 +62,7 @@ impl Contention {
             retry,
             deadline: now + client.deadline(),
             attempt_began: now,
-            last_attempt: Duration::ZERO,
             losses: 0,
-            expiry_losses: 0,
             denials: 0,
         }
     }
@@ -82,12 +74,7 @@ impl Contention {
     /// Starts an attempt.
     pub(crate) fn next_attempt(&mut self) -> Strategy {
         self.attempt_began = Instant::now();
-        let is_late = self.attempt_began + 2 * self.last_attempt > self.deadline;
-        Strategy {
-            locks_until: self.takes_locks().then_some(self.deadline),
-            may_lock_reads: self.denials == 0,
-            ignores_expiry: self.expiry_losses >= if is_late { 1 } else { LOSSES_TO_IGNORE_EXPIRY },
-        }
+        Strategy { locks_until: self.takes_locks().then_some(self.deadline), may_lock_reads: self.denials == 0 }
     }
 
     fn takes_locks(&self) -> bool {
@@ -107,11 +94,10 @@ impl Contention {
             self.denials += 1;
             return true;
         }
-        self.last_attempt = self.attempt_began.elapsed();
-        if self.is_expiry_loss(error, first_expiry_ms).await {
-            self.expiry_losses += 1;
-        } else {
-            let least = if self.last_attempt >= SLOW { LOSSES_TO_PAUSE } else { 0 };
+        let is_slow = self.attempt_began.elapsed() >= SLOW;
+        // No lock keeps a key from expiring.
+        if !self.is_expiry_loss(error, first_expiry_ms).await {
+            let least = if is_slow { LOSSES_TO_PAUSE } else { 0 };
             self.losses = least.max(self.losses + 1);
         }
         self.retry.may_run_again(error).await
@@ -187,10 +173,8 @@ impl Serializable {
 
     /// Notes that `key` was read before it expired, so that the transaction has to commit before that too.
     pub(crate) fn expires(&mut self, key: &[u8], at_ms: u64) {
-        if !self.strategy.ignores_expiry {
-            self.transaction.commit_before_expiry(key, at_ms);
-            self.first_expiry_ms = Some(self.first_expiry_ms.map_or(at_ms, |first_ms| first_ms.min(at_ms)));
-        }
+        self.transaction.commit_before_expiry(key, at_ms);
+        self.first_expiry_ms = Some(self.first_expiry_ms.map_or(at_ms, |first_ms| first_ms.min(at_ms)));
     }
 
     /// Commits, and returns the version of its writes. Keys that were only locked are committed too, which shows that

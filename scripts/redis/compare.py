@@ -184,15 +184,6 @@ def is_unknown_cursor(it: Seen) -> bool:
     return it.name in SCANS and cursor != (b"0",) and is_error(it.ours, b"ERR invalid cursor")
 
 
-def is_watch_of_missing_key(it: Seen) -> bool:
-    names = [name_of(one.command) for one in it.earlier]
-    if it.name != "exec" or "watch" not in names or it.theirs.value is not None or it.ours.kind != "*":
-        return False
-    # The step asks whether the key exists right after WATCH and right before MULTI.
-    watch, multi = names.index("watch"), names.index("multi")
-    return watch < multi and it.earlier[watch + 1].ours == it.earlier[multi - 1].ours == Reply(":", 0)
-
-
 def is_script_limit(it: Seen) -> bool:
     if it.in_script:
         is_refused = it.name == "info" and is_error(it.ours, b"ERR This Redis command is not allowed")
@@ -229,7 +220,6 @@ ALLOWED = [
     Allowed("Binary arguments in errors", is_binary_in_line),
     Allowed("Descriptions of the server", is_description),
     Allowed("Unknown cursors", is_unknown_cursor),
-    Allowed("Watching a missing key", is_watch_of_missing_key, diverges=True),
     Allowed("Connection commands in `MULTI`", is_hello_in_multi, diverges=True),
     Allowed("Scripts", is_script_limit),
     Allowed("Strings that are too long", is_string_limit),

@@ -11,8 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::blocking::Client;
-use nokv_client::{Options, ScanRange};
+use nokv_client::{Isolation, Options, ScanRange};
 use nokv_spaces::{AccountId, Sweeper};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::served::Served;
@@ -235,6 +238,69 @@ fn a_key_that_was_read_does_not_expire_before_the_commit() {
     drop(holder);
     redis.reply();
     assert_eq!(redis.run("GET data"), "old");
+}
+
+#[test]
+fn a_transaction_that_always_outlasts_a_key_is_refused() {
+    let served = start();
+    let hasty = Gateway::with(&served.node.address, &["--redis", "127.0.0.1:0", "--timeout", "2"]);
+    let mut redis = Redis::to(&served.gateways[0]);
+    // A key expires every 10 ms for a minute. Each attempt reads the next one, and then works for longer than that.
+    let fill = "local t = redis.call('TIME')[1] * 100 \
+                for at = t, t + 6000 do redis.call('SET', 'at' .. at, 1, 'PXAT', at * 10) end";
+    redis.eval(fill, &[]);
+    let work = "redis.call('GET', 'begin') local t = redis.call('TIME') \
+                assert(redis.call('GET', 'at' .. t[1] * 100 + math.floor(t[2] / 10000) + 1)) \
+                for turn = 1, 2e7 do end redis.call('SET', 'done', 1)";
+    let mut refused = Redis::to(&hasty);
+    refused.send(["EVAL", work, "0"]);
+    let reply = refused.0.lines().next().unwrap().unwrap();
+    assert!(reply.starts_with("-TRYAGAIN "), "{reply}");
+    assert_eq!(redis.run("EXISTS done"), 0);
+}
+
+/// Random commands of another gateway between `WATCH` and `EXEC`, against a flag that says whether one has written.
+#[test]
+fn a_watched_key_has_changed_if_and_only_if_it_was_written() {
+    let served = start();
+    let (mut redis, mut other) = (Redis::to(&served.gateways[0]), Redis::to(&served.gateways[1]));
+    let (mut random, mut is_there, mut came_and_went) = (StdRng::seed_from_u64(1), false, 0);
+    for round in 0..120 {
+        let (was_there, mut is_written, mut commands) = (is_there, false, Vec::new());
+        redis.run("WATCH key");
+        for _ in 0..random.random_range(0..4) {
+            let command =
+                *["SET key 1", "SET key 1 PX 1", "DEL key", "DEL key", "FLUSHDB"].choose(&mut random).unwrap();
+            other.run(command);
+            is_written |= is_there || command.starts_with("SET");
+            is_there = command == "SET key 1";
+            until("the key expires", || is_there || other.exec(&["EXISTS key"]) == json!([0]));
+            commands.push(command);
+        }
+        came_and_went += usize::from(is_written && !was_there && !is_there);
+        let outcome = redis.exec(&[["GET key", "INCR count"][round % 2]]);
+        assert_eq!(outcome.is_null(), is_written, "round {round}, key there: {was_there}, {commands:?}");
+    }
+    assert!(came_and_went > 10, "{came_and_went}");
+}
+
+#[test]
+fn a_key_that_comes_and_goes_before_the_commit_fails_it() {
+    let served = start();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = nokv_client::Client::connect_to_cluster([served.node.address.clone()], Options::default());
+        let client = client.with_isolation(Isolation::Serializable);
+        for is_put in [false, true] {
+            let mut transaction = client.begin().await.unwrap();
+            transaction.commit_before_put(b"lock", transaction.start_ts());
+            transaction.put("data", "new").unwrap();
+            if is_put {
+                client.put("lock", "taken").await.unwrap();
+            }
+            client.delete("lock").await.unwrap();
+            assert_eq!(transaction.commit().await.is_err(), is_put);
+        }
+    });
 }
 
 #[test]

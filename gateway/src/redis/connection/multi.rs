@@ -1,11 +1,12 @@
 //! `MULTI`, `EXEC` and `WATCH`: commands that take effect together, if nobody has changed what they rest on.
-//! A key counts as changed if it was written, even with the same value, or if it has expired.
+//! A key counts as changed if it was written, even with the same value or to be deleted again, or if it has expired.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_client::{Result, Timestamp, Versioned};
+use futures_util::future::try_join_all;
+use nokv_client::{Client, Refusal, Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
 use super::serve::Shared;
@@ -62,12 +63,21 @@ pub(crate) struct Watched {
     pub(super) selected: usize,
     /// `None`: it was not there.
     version: Option<Timestamp>,
+    at: Timestamp,
 }
 
 impl Watched {
     /// Makes the key count as changed.
     pub(super) fn invalidate(&mut self) {
         self.version = Some(Timestamp::MAX);
+    }
+
+    /// True if a key that was missing, and is so again at `now`, may have existed in between.
+    async fn came_and_went(&self, client: &Client, now: Timestamp) -> Result<bool> {
+        match client.was_put_between(&self.key.entry(), self.at, now).await {
+            Err(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })) => Ok(true),
+            outcome => outcome,
+        }
     }
 }
 
@@ -77,9 +87,9 @@ impl Shared {
         let client = self.gateway.client();
         // A copy, because `name` keeps the whole buffer of the connection alive.
         let key = Key { database: self.databases.find(client, selected).await?, name: Bytes::copy_from_slice(name) };
-        let now = self.clock.now(client).await?;
-        let found = client.get_with_version(key.entry()).await?;
-        Ok(Watched { key, selected, version: version(found.as_ref(), now) })
+        let at = client.timestamp().await?;
+        let found = client.get_with_version_at(key.entry(), at).await?;
+        Ok(Watched { key, selected, version: version(found.as_ref(), at), at })
     }
 
     /// Runs all commands as one; `None` if a watched key has changed. An error is the reply to the whole block.
@@ -109,13 +119,19 @@ impl Attempt<'_> {
         for watched in watched.chunks(WATCHED_AT_ONCE) {
             let Some(begun) = self.begun().await? else { return Ok(false) };
             let entries = watched.iter().map(|watched| watched.key.entry()).collect();
-            let found = begun.transaction.batch_get_committed(entries, begun.read_ts()).await?;
+            let (read_ts, missing) = (begun.read_ts(), watched.iter().filter(|watched| watched.version.is_none()));
+            missing.clone().for_each(|watched| begun.transaction.commit_before_put(&watched.key.entry(), read_ts));
+            let found = begun.transaction.batch_get_committed(entries, read_ts).await?;
             for Watched { key, version: before, .. } in watched {
                 let found = found.get(&key.entry());
                 if version(found, self.now()) != *before {
                     return Ok(false);
                 }
                 self.view.learn(key.clone(), found.map(|found| &found.value));
+            }
+            let checks = missing.map(|watched| watched.came_and_went(self.shared.gateway.client(), read_ts));
+            if try_join_all(checks).await?.contains(&true) {
+                return Ok(false);
             }
         }
         Ok(true)

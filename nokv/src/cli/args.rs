@@ -125,7 +125,7 @@ pub(super) enum Command {
     Regions(RegionsArgs),
     /// Inspect, split or merge regions and manage their replicas
     Region(RegionArgs),
-    /// Show the status of the cluster
+    /// Show the status of the cluster; initialize, configure or upgrade it
     Cluster(ClusterCommandArgs),
     /// List, inspect or remove stores
     Store(StoreCommandArgs),

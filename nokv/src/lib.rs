@@ -41,7 +41,7 @@ mod scope_arg;
 mod stopped_node;
 mod tls_args;
 
-/// The programs in the README must compile. They use the client and the embedded store; this crate depends on both.
+/// The programs in the README and on the page about `Mutate` must compile.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/mutate.md")]

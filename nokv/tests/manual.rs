@@ -1,9 +1,13 @@
 //! The manual's references name what the program has, and nothing else: flags, keys of the topology file, metrics.
 //! Whoever adds one finds here which page lacks it.
+//! `commands` checks the commands of all pages, and `references` the index and the tests of the guarantees.
+
+mod commands;
+mod references;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -12,8 +16,34 @@ use crate::harness::{ANY_PORT, Certificates, Node, get, run, until};
 
 type Names = BTreeSet<String>;
 
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
 fn page(name: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name)).unwrap()
+    std::fs::read_to_string(repository().join("docs").join(name)).unwrap()
+}
+
+/// The path and the text of each file with this ending, at any depth in a folder of the repository.
+fn files_below(folder: &str, ending: &str) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(repository().join(folder)).unwrap() {
+        let entry = entry.unwrap();
+        let name = format!("{folder}/{}", entry.file_name().to_str().unwrap());
+        if entry.path().is_dir() {
+            found.extend(files_below(&name, ending));
+        } else if name.ends_with(ending) {
+            found.push((name, std::fs::read_to_string(entry.path()).unwrap()));
+        }
+    }
+    found
+}
+
+/// The path and the text of the README and of each page of the manual.
+fn pages() -> Vec<(String, String)> {
+    let mut pages = files_below("docs", ".md");
+    pages.push(("README.md".to_owned(), page("../README.md")));
+    pages
 }
 
 /// What stands in backquotes in the first cell of each row of a page's tables.

@@ -156,7 +156,7 @@ impl Connection {
     }
 
     async fn watch_once(&mut self, names: &[Bytes]) -> Reply {
-        if self.has_failed {
+        if self.failed_until.is_some() {
             return not_executed();
         }
         if let Err(refused) = self.shared.check_login().await {

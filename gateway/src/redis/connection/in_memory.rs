@@ -142,9 +142,12 @@ mod tests {
             assert_eq!(lines.next_line().await.unwrap().unwrap(), skipped);
         }
         lines.get_mut().write_all(b"INCR a\r\nINCR").await.unwrap();
-        assert_ne!(lines.next_line().await.unwrap().unwrap(), skipped);
-        lines.get_mut().write_all(b" b\r\n").await.unwrap();
+        let first = lines.next_line().await.unwrap().unwrap();
+        assert!(first.starts_with("-NORESEND TRYAGAIN ") && !first.contains("not executed"), "{first}");
+        // A writer with a buffer never stops between two commands. Those that it begins later run.
+        lines.get_mut().write_all(b" b\r\nINCR c\r\nINCR").await.unwrap();
         assert_eq!(lines.next_line().await.unwrap().unwrap(), skipped);
+        assert_ne!(lines.next_line().await.unwrap().unwrap(), skipped);
     }
 
     /// The first command fails when it opens its database, or when it runs if that is open.

@@ -86,9 +86,10 @@ impl Input {
         Ok(read)
     }
 
-    /// Receives what has arrived, without waiting. After an error or the end of the stream, the next read ends too.
-    pub(super) fn receive_arrived(&mut self, socket: &mut (impl AsyncRead + Unpin)) {
-        let _ = tokio::task::unconstrained(self.receive(socket)).now_or_never();
+    /// Receives a part of what has arrived, without waiting; false if there is none. After an error or the end of the
+    /// stream, the next read ends too.
+    pub(super) fn receive_arrived(&mut self, socket: &mut (impl AsyncRead + Unpin)) -> bool {
+        matches!(tokio::task::unconstrained(self.receive(socket)).now_or_never(), Some(Ok(1..)))
     }
 
     fn bytes(&self) -> usize {

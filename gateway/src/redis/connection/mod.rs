@@ -84,8 +84,8 @@ pub(super) struct Connection {
     pub(super) share: Option<Share>,
     /// True once it is to end, after the replies that it has.
     pub(super) ends: bool,
-    /// A command was not served, so those that were sent before its reply must not use the database.
-    has_failed: bool,
+    /// A command was not served, so those that begin within so many received bytes must not use the database.
+    failed_until: Option<usize>,
     read_only: Option<ReadOnly>,
     pipeline: Pipeline,
     /// Replies in order; `None` for the commands that are yet to run, which are `calls`.
@@ -110,7 +110,7 @@ impl Connection {
             session,
             peer,
             ends: false,
-            has_failed: false,
+            failed_until: None,
             read_only: None,
             pipeline: Pipeline::default(),
             replies,
@@ -141,22 +141,24 @@ impl Connection {
                         self.ends = reply.is_none();
                         self.replies.extend(reply.map(Some));
                     }
-                    self.has_failed |= matches!(self.replies.last(), Some(Some(reply)) if reply.ends_pipeline());
+                    if matches!(self.replies.last(), Some(Some(reply)) if reply.ends_pipeline()) {
+                        self.fail_pipeline(wire);
+                    }
                     let is_full = self.calls.len() >= CALLS_MAX || self.call_bytes >= CALL_BYTES_MAX;
                     if is_full || self.calls.is_empty() || self.replies.len() >= 2 * CALLS_MAX {
                         self.flush(wire).await?;
                     }
+                    self.failed_until
+                        .take_if(|until| wire.input.received_bytes() - wire.input.unread_bytes() >= *until);
                     continue;
                 }
                 Ok(None) => {}
                 Err(invalid) => self.end_with(format!("ERR {invalid}")),
             }
             let unread = wire.input.unread_bytes();
+            self.pipeline.is_decoded = true;
             self.flush(wire).await?;
-            // Each part of a long pipeline would otherwise wait for a timeout of its own, and its client give up.
-            if self.has_failed {
-                wire.input.receive_arrived(&mut wire.socket);
-            }
+            self.pipeline.is_decoded = false;
             self.send(wire).await?;
             if self.ends || wire.input.unread_bytes() > unread {
                 continue;
@@ -166,7 +168,7 @@ impl Connection {
             let is_within = wire.input.is_within();
             if !is_within {
                 drop(in_progress.take());
-                self.has_failed = false;
+                self.failed_until = None;
                 self.pipeline = Pipeline::after(&wire.input);
             }
             let read = tokio::select! {

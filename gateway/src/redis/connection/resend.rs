@@ -21,6 +21,8 @@ use crate::redis::protocol::reply::{HISTORY_ENDED, Reply};
 const WHOLE_BYTES_MAX: usize = 512;
 /// How long a longer command that has failed waits for another one to follow.
 const FOLLOWER_WAIT: Duration = Duration::from_millis(20);
+/// More than the buffers of a socket hold at both of its ends.
+const REFUSED_BYTES_MAX: usize = 16 << 20;
 /// How long writes are refused behind a `READONLY` that may be resent. A pipeline has arrived by then.
 const READ_ONLY_TIME: Duration = Duration::from_secs(1);
 
@@ -45,6 +47,8 @@ pub(super) struct Pipeline {
     /// Those that have run before the first reply, and have not written.
     harmless: usize,
     has_written: bool,
+    /// All whole commands are decoded, so any other input is the beginning of something longer.
+    pub(super) is_decoded: bool,
     has_reply: bool,
 }
 
@@ -76,10 +80,19 @@ fn resent_error(reply: &Reply) -> Option<&str> {
 }
 
 impl Connection {
+    /// A command was not served: all that has arrived is refused with it. Each part of a long pipeline would otherwise
+    /// wait for a timeout of its own, until its client gives up and resends it.
+    pub(super) fn fail_pipeline(&mut self, wire: &mut Wire) {
+        if self.failed_until.is_none() {
+            while wire.input.unread_bytes() < REFUSED_BYTES_MAX && wire.input.receive_arrived(&mut wire.socket) {}
+            self.failed_until = Some(wire.input.received_bytes());
+        }
+    }
+
     /// Refuses a command that must not run behind an earlier one of its pipeline.
     pub(super) fn check_pipeline(&self, command: &Command) -> Result<(), Reply> {
         match &self.read_only {
-            _ if self.has_failed => Err(not_executed()),
+            _ if self.failed_until.is_some() => Err(not_executed()),
             Some(refusal) if command.writes() => Err(Reply::error(refusal.error.clone())),
             _ => Ok(()),
         }
@@ -97,11 +110,12 @@ impl Connection {
     /// True if no command behind the one that got the `first` reply has written, or will.
     pub(super) async fn may_be_resent(&mut self, first: &Reply, wire: &mut Wire) -> bool {
         wire.input.receive_arrived(&mut wire.socket);
-        let Pipeline { offset, commands, harmless, .. } = self.pipeline;
+        let Pipeline { offset, commands, harmless, is_decoded, .. } = self.pipeline;
         let is_whole = wire.input.received_bytes().wrapping_sub(offset) <= WHOLE_BYTES_MAX;
         let has_more = wire.input.is_within() && !self.ends;
         if commands > 1 || has_more {
-            return is_whole && (self.has_failed && first.ends_pipeline() || harmless == commands && !has_more);
+            let is_rest_refused = self.failed_until.is_some() && first.ends_pipeline() && !(has_more && is_decoded);
+            return is_whole && (is_rest_refused || harmless == commands && !has_more);
         }
         // After an error of the socket, the connection ends at its next read.
         is_whole

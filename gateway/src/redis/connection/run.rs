@@ -30,7 +30,7 @@ impl Connection {
                 self.observe(started);
                 // The last command of a group fails if the group, or any part of it, was not served.
                 if group.last().is_some_and(Reply::ends_pipeline) {
-                    self.has_failed = true;
+                    self.fail_pipeline(wire);
                     group.extend(calls.drain(..).map(|_| not_executed()));
                 }
                 outcomes = group.into_iter();

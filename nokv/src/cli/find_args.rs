@@ -75,7 +75,7 @@ impl FindArgs {
         };
         let topology = Topology::load(file)?;
         let (link, began) = (self.link_to_stores(&topology, scope, tls), Instant::now());
-        if !any_store_answers(&link, patience).await? {
+        if why_no_store_answers(&link, patience).await?.is_some() {
             return Ok(topology);
         }
         let known = timeout(QUESTION_MAX.min(patience.saturating_sub(began.elapsed())), async {
@@ -96,10 +96,13 @@ impl FindArgs {
             return Ok(());
         }
         let (link, deadline) = (self.link(scope)?, Instant::now() + patience);
-        while !any_store_answers(&link, deadline.saturating_duration_since(Instant::now())).await? {
-            if Instant::now() + PAUSE >= deadline {
-                let why = "no store of the topology file responds; start one, or correct the addresses";
-                return Err(unreached(&Status::unavailable(why)));
+        while let Some(why) = why_no_store_answers(&link, deadline.saturating_duration_since(Instant::now())).await? {
+            let needs_tls = errors::released::requires_tls(&why);
+            if needs_tls || Instant::now() + 2 * PAUSE >= deadline {
+                let advice = "start a store of the topology file, or correct its addresses; nothing was changed";
+                let failure = Failure::error(errors::tag(ErrorCode::Unavailable, why));
+                let failure = failure.with_advice(if needs_tls { super::client_failure::USE_TLS } else { advice });
+                return Err(Failure { reason: Some("unreachable"), ..failure });
             }
             sleep(PAUSE).await;
         }
@@ -126,7 +129,7 @@ impl FindArgs {
     /// than addresses.
     pub(super) async fn identify(&self, link: &PlacementLink, patience: Duration) -> Result<(), Failure> {
         if self.cluster_name.is_some() || self.nodes.config.is_some() {
-            any_store_answers(link, patience).await?;
+            why_no_store_answers(link, patience).await?;
         }
         Ok(())
     }
@@ -148,7 +151,7 @@ impl FindArgs {
     }
 }
 
-async fn any_store_answers(link: &PlacementLink, patience: Duration) -> Result<bool, Failure> {
+async fn why_no_store_answers(link: &PlacementLink, patience: Duration) -> Result<Option<String>, Failure> {
     link.identify(QUESTION_MAX.min(patience)).await.map_err(|status| Failure::refused(status.message()))
 }
 

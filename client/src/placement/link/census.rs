@@ -49,15 +49,16 @@ enum Found {
 }
 
 impl PlacementLink {
-    /// Asks the stores of a topology once, and chooses their cluster if it can. False if none has answered.
+    /// Asks the stores of a topology once, and chooses their cluster if it can. If none has answered, says why.
     ///
     /// # Errors
     /// The stores that answer may belong to another cluster, and must not be used; or the named cluster is not found.
     #[doc(hidden)]
-    pub async fn identify(&self, patience: Duration) -> Result<bool, Status> {
+    pub async fn identify(&self, patience: Duration) -> Result<Option<String>, Status> {
         match self.ask_stores(Listed::AllStores, patience).await? {
             Found::Nobody(why) if self.cluster().name().is_some() => Err(Status::unavailable(why)),
-            found => Ok(!matches!(found, Found::Nobody(_))),
+            Found::Nobody(why) => Ok(Some(why)),
+            Found::Final | Found::NoIdYet => Ok(None),
         }
     }
 

@@ -8,7 +8,7 @@ use nokv_raftstore::{MemberChange, MembersRequest, PeerId, Raftstore, RegionErro
 use super::{AdminError, RegionAdmin, shown};
 
 /// Changes a region's members, in two steps where [one is not safe](MembersRequest::demotion_before). Returns the epoch
-/// before the last. After an error, the peer that was to be removed may be a learner.
+/// before the last.
 pub(crate) async fn change_members<E: Engine>(
     raftstore: &Raftstore<E>,
     mut request: MembersRequest,
@@ -17,7 +17,10 @@ pub(crate) async fn change_members<E: Engine>(
     if let Some(demotion) = region.and_then(|region| request.demotion_before(&region)) {
         raftstore.change_members(demotion).await?;
         request.epoch.conf_ver += 1;
-        shown(raftstore, request.region_id, |region| region.epoch().conf_ver >= request.epoch.conf_ver).await;
+        let epoch = request.epoch;
+        shown(raftstore, request.region_id, |region| region.epoch().conf_ver >= epoch.conf_ver).await;
+        // Any other error would say that nothing has changed.
+        return raftstore.change_members(request).await.map(|()| epoch).map_err(|_| RegionError::StaleCommand);
     }
     let epoch = request.epoch;
     raftstore.change_members(request).await.map(|()| epoch)

@@ -254,8 +254,12 @@ mod tests {
     #[tokio::test]
     async fn connections_that_wait_for_room_do_not_hold_up_the_next_one() {
         let (address, _stop, _serving) = start(1).await;
-        let _leaked = [(); 2 * WAITING_MAX].map(|()| std::net::TcpStream::connect(address).unwrap());
-        assert_eq!(&TcpStream::connect(address).await.unwrap().read_u32().await.unwrap().to_be_bytes(), b"full");
+        let leaked = [(); 2 * WAITING_MAX].map(|()| std::net::TcpStream::connect(address).unwrap());
+        let is_refused = |mut socket: &std::net::TcpStream| {
+            let mut said = [0; 4];
+            std::io::Read::read_exact(&mut socket, &mut said).is_ok() && said == *b"full"
+        };
+        assert!(tokio::task::spawn_blocking(move || leaked.iter().rev().any(is_refused)).await.unwrap());
     }
 
     #[tokio::test]

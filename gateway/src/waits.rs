@@ -28,9 +28,10 @@ impl Waits {
         self.trusted + Duration::from_secs(1)
     }
 
-    /// Age of a removal below which its name is not used again at once. It is over when the removal is reported.
+    /// Time from a removal until its name is given out again, in timestamps. They can leap by three seconds when
+    /// placement's leader changes.
     pub(crate) fn remembered_ms(&self) -> u64 {
-        self.trusted.as_millis() as u64 + 500
+        self.trusted.as_millis() as u64 + 3_000
     }
 
     /// Time from an index's record until new transactions maintain it: all know it then, even retried ones.

@@ -108,7 +108,7 @@ pub use read_point::failpoints as read_failpoints;
 pub use read_point::{Isolation, ReadPoint};
 pub use timestamp::Timestamp;
 #[doc(hidden)]
-pub use versions::last_put;
+pub use versions::last_write;
 pub use versions::{Found, cached_value, newest_commit};
 pub use wait_for::WaitFor;
 pub use write_record::{WriteKind, WriteRecord};

@@ -153,22 +153,12 @@ pub fn newest_commit<V: ReadView>(view: &V, key: &Key) -> Result<Option<Timestam
     Ok(None)
 }
 
-/// Timestamp of the newest put of `key` above `after` and at or below `version`, even if it was deleted since.
+/// Commit timestamp of the put or deletion of `key` that a reader at `version` sees.
 ///
 /// # Errors
 /// See [`crate::Error`].
-pub fn last_put<V: ReadView>(view: &V, key: &Key, after: Timestamp, version: Timestamp) -> Result<Option<Timestamp>> {
-    if after >= version {
-        return Ok(None);
-    }
-    let mut versions = Versions::between(view, key, version, after.next())?;
-    while let Some((at, record)) = versions.record()? {
-        if record.kind == WriteKind::Put {
-            return Ok(Some(at));
-        }
-        versions.older()?;
-    }
-    Ok(None)
+pub fn last_write<V: ReadView>(view: &V, key: &Key, version: Timestamp) -> Result<Option<Timestamp>> {
+    Ok(find_change(view, key, version)?.map(|change| Timestamp(change.commit_ts)))
 }
 
 /// Value of `key` once the transaction of its `lock` is committed.

@@ -34,13 +34,13 @@ pub struct Versioned {
 pub(crate) struct Point {
     pub(crate) at: Timestamp,
     pub(crate) with_version: bool,
-    /// Unless zero: a value that was put after it is found even if it was deleted since, but empty.
-    put_after: Timestamp,
+    /// Unless zero: a deletion after it is found too, as an empty value.
+    written_after: Timestamp,
 }
 
 impl Point {
     pub(crate) fn value(at: Timestamp) -> Self {
-        Self { at, with_version: false, put_after: Timestamp::ZERO }
+        Self { at, with_version: false, written_after: Timestamp::ZERO }
     }
 
     pub(crate) fn with_version(at: Timestamp) -> Self {
@@ -96,15 +96,15 @@ impl Client {
         self.get_point(key.as_ref(), Point::with_version(at)).await
     }
 
-    /// True if `key` was put after `after` and up to `at`, even if it was deleted again. Stores of release 0.3 do not
-    /// notice a put that was deleted.
+    /// The timestamp of the last put or deletion of `key` after `after` and up to `at`. Stores of release 0.3 report no
+    /// deletion.
     ///
     /// # Errors
     /// As [`Client::get_with_version_at`], for both timestamps.
     #[doc(hidden)]
-    pub async fn was_put_between(&self, key: &[u8], after: Timestamp, at: Timestamp) -> Result<bool> {
-        let found = self.get_point(key, Point { put_after: after, ..Point::with_version(at) }).await?;
-        Ok(found.is_some_and(|found| found.version > after))
+    pub async fn written_between(&self, key: &[u8], after: Timestamp, at: Timestamp) -> Result<Option<Timestamp>> {
+        let found = self.get_point(key, Point { written_after: after, ..Point::with_version(at) }).await?;
+        Ok(found.map(|found| found.version).filter(|version| *version > after))
     }
 
     async fn get_point(&self, key: &[u8], point: Point) -> Result<Option<Versioned>> {
@@ -150,9 +150,9 @@ impl Client {
     pub(crate) async fn read(&self, key: Bytes, point: Point, budget: &mut Budget) -> Result<Option<Versioned>> {
         let encoded = Key::encode(&key);
         let (context, need_commit_ts) = (self.inner.read_tags.context(point.at), point.with_version);
-        let nokv_put_after = point.put_after.0;
-        let mut request = kvrpcpb::GetRequest { context, key, version: point.at.0, need_commit_ts, nokv_put_after };
-        let mut from = if nokv_put_after == 0 { self.inner.options.read_from } else { ReadFrom::Leader };
+        let nokv_written_after = point.written_after.0;
+        let mut request = kvrpcpb::GetRequest { context, key, version: point.at.0, need_commit_ts, nokv_written_after };
+        let mut from = if nokv_written_after == 0 { self.inner.options.read_from } else { ReadFrom::Leader };
         let mut first_owner = None;
         loop {
             let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;

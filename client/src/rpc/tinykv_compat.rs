@@ -63,7 +63,7 @@ pub(crate) async fn batch_get<'a>(
     let kvrpcpb::BatchGetRequest { context, keys, version, need_commit_ts } = request;
     let one = |key: &Bytes| {
         let (context, key) = (context.clone(), key.clone());
-        get(kvrpcpb::GetRequest { context, key, version, need_commit_ts, nokv_put_after: 0 })
+        get(kvrpcpb::GetRequest { context, key, version, need_commit_ts, nokv_written_after: 0 })
     };
     let mut response = kvrpcpb::BatchGetResponse::default();
     for (found, key) in try_join_all(keys.iter().map(one)).await?.into_iter().zip(&keys) {

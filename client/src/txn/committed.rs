@@ -55,9 +55,9 @@ impl Transaction {
         self.record(|reads| reads.add_expiry(key, expires_at_ms));
     }
 
-    /// Makes a serializable transaction fail if `key` is put after `after`, even if it is deleted before the commit.
-    pub fn commit_before_put(&self, key: &[u8], after: Timestamp) {
-        self.record(|reads| _ = reads.unput.insert(Bytes::copy_from_slice(key), after));
+    /// Makes a serializable transaction fail if `key` is put or deleted after `after`, even if it is absent as before.
+    pub fn commit_before_write(&self, key: &[u8], after: Timestamp) {
+        self.record(|reads| _ = reads.unwritten.insert(Bytes::copy_from_slice(key), after));
     }
 
     /// Locks the keys that a pessimistic transaction writes, so that earlier writes to them are no write conflict.

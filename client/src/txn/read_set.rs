@@ -44,8 +44,8 @@ pub(crate) struct ReadSet {
     pub(crate) keys: BTreeMap<Bytes, KeyRead>,
     /// By start, end and digest: a range may be read with and without its values, or at two timestamps.
     pub(crate) ranges: BTreeMap<(Bytes, Bytes, u64), RangeRead>,
-    /// Keys that must not be put after these timestamps, not even to be deleted again.
-    pub(crate) unput: BTreeMap<Bytes, Timestamp>,
+    /// Keys that must not be put or deleted after these timestamps, whatever their values are then.
+    pub(crate) unwritten: BTreeMap<Bytes, Timestamp>,
     /// Of the entries of spaces that were read, the first to expire: its time in milliseconds, and its key.
     pub(crate) first_expiry: Option<(u64, Bytes)>,
     /// Size of the keys and bounds.
@@ -62,7 +62,7 @@ impl ReadSet {
             hasher: RandomState::new(),
             keys: BTreeMap::new(),
             ranges: BTreeMap::new(),
-            unput: BTreeMap::new(),
+            unwritten: BTreeMap::new(),
             first_expiry: None,
             bytes: 0,
             keys_max: options.transaction_keys_max,
@@ -124,7 +124,7 @@ impl ReadSet {
 
     /// True if validation has to read anything.
     pub(crate) fn has_reads(&self) -> bool {
-        !self.keys.is_empty() || !self.ranges.is_empty() || !self.unput.is_empty()
+        !self.keys.is_empty() || !self.ranges.is_empty() || !self.unwritten.is_empty()
     }
 
     /// The approximate number of bytes that validation transfers.
@@ -169,7 +169,7 @@ impl Transaction {
         // pessimistic lock is granted on a key that has changed.
         if self.held.is_none() {
             reads.keys.retain(|key, _| !self.writes.contains_key(key));
-            reads.unput.retain(|key, _| !self.writes.contains_key(key));
+            reads.unwritten.retain(|key, _| !self.writes.contains_key(key));
         }
         Ok((reads.has_reads() || reads.first_expiry.is_some()).then_some(reads))
     }

@@ -98,7 +98,7 @@ impl Client {
                 return Err(validation.failure(format!("key {} expired after it was read", ShownKey::new(key))));
             }
             let (keys, ranges) = (validation.check_keys(budget), validation.check_ranges(budget));
-            let checks = pin!(try_join3(keys, ranges, validation.check_unput(budget)));
+            let checks = pin!(try_join3(keys, ranges, validation.check_unwritten(budget)));
             match select(checks, pin!(self.extend_locks(transaction, budget))).await {
                 Either::Left((checked, _)) => checked.map(drop),
                 Either::Right((never, _)) => match never {},
@@ -181,9 +181,9 @@ impl Validation<'_> {
         self.check_all(checks, |(range, read)| self.check_range(range, read, budget.clone())).await
     }
 
-    async fn check_unput(&self, budget: &Budget) -> Result<()> {
-        let keys = Vec::from_iter(self.reads.unput.clone());
-        self.check_all(keys, |(key, after)| self.check_not_put(key, after, budget.clone())).await
+    async fn check_unwritten(&self, budget: &Budget) -> Result<()> {
+        let keys = Vec::from_iter(self.reads.unwritten.clone());
+        self.check_all(keys, |(key, after)| self.check_not_written(key, after, budget.clone())).await
     }
 
     async fn check_all<T, F: Future<Output = Result<()>>>(&self, items: Vec<T>, check: impl Fn(T) -> F) -> Result<()> {
@@ -198,9 +198,9 @@ impl Validation<'_> {
         Ok(())
     }
 
-    async fn check_not_put(&self, key: Bytes, after: Timestamp, mut budget: Budget) -> Result<()> {
+    async fn check_not_written(&self, key: Bytes, after: Timestamp, mut budget: Budget) -> Result<()> {
         let (context, version, encoded) = (self.context(), self.at.0, Key::encode(&key));
-        let request = kvrpcpb::GetRequest { context, key, version, need_commit_ts: true, nokv_put_after: after.0 };
+        let request = kvrpcpb::GetRequest { context, key, version, need_commit_ts: true, nokv_written_after: after.0 };
         loop {
             let (route, response) = self.client.call(encoded.as_encoded(), &request, &mut budget).await?;
             match response.error {

@@ -3,12 +3,11 @@
 //!
 //! Buckets from before accounts had a part lie elsewhere, and stay there: they are found under the same names.
 
-use bytes::Bytes;
-use futures_util::future::try_join;
-use nokv_client::{Client, Error, Isolation, Refusal, ScanRange, Timestamp, Transaction};
+use nokv_client::{Client, Error, Isolation, ScanRange, Transaction};
 use nokv_spaces::{AccountId, Database, Directory, Dropped, Kind, Lifetime, Space, SpaceId};
 
 use super::error::{KvError, Result};
+use super::new_name::{Named, name_anew};
 use super::range::behind;
 use crate::waits::WAITS;
 
@@ -73,35 +72,12 @@ pub(crate) async fn add(transaction: &mut Transaction, directory: Directory<'_>,
     Ok(id)
 }
 
-/// Waits until no gateway acts on a deleted record of a name that is absent at `now`, under one of `keys`. What it
-/// wrote after the name is given out again would be acknowledged, and lost.
-pub(crate) async fn outlast_caches(client: &Client, keys: &[Bytes], now: Timestamp) -> Result<()> {
-    let then = Timestamp::compose(now.physical_ms().saturating_sub(WAITS.remembered_ms()), 0);
-    for key in keys {
-        match try_join(client.get_at(key, then), client.was_put_between(key, then, now)).await {
-            Ok((Some(_), _) | (_, true)) => {
-                tokio::time::sleep(WAITS.removed_after()).await;
-                break;
-            }
-            // Old versions are kept for less time than gateways remember.
-            Err(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })) => {}
-            outcome => _ = outcome?,
-        }
-    }
-    Ok(())
-}
-
 /// The account's part, which is made if there is none.
-pub(crate) async fn find_or_add(
-    client: &Client,
-    transaction: &mut Transaction,
-    account: &str,
-) -> Result<(AccountId, bool)> {
-    if let Some(id) = find(transaction, account).await? {
-        return Ok((id, false));
+pub(crate) async fn find_or_add(transaction: &mut Transaction, account: &str) -> Result<(AccountId, bool)> {
+    match find(transaction, account).await? {
+        Some(id) => Ok((id, false)),
+        None => Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true)),
     }
-    outlast_caches(client, &[Directory::ACCOUNTS.key(account)], transaction.start_ts()).await?;
-    Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true))
 }
 
 /// Gives an account of this name a part, if it has none.
@@ -112,10 +88,15 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
             "the account name \"default\" is reserved: it means that no account is specified".into(),
         ));
     }
-    let made = client.run(|transaction, _attempt| {
-        let (client, account) = (client.clone(), account.to_owned());
+    let made = name_anew(client, |transaction, names| {
+        let account = account.to_owned();
         Box::pin(async move {
-            let (id, is_new) = find_or_add(&client, transaction, &account).await?;
+            if find(transaction, &account).await?.is_none()
+                && let Some(wait) = names.wait_for([Directory::ACCOUNTS.key(&account)], transaction.start_ts()).await?
+            {
+                return Ok(wait);
+            }
+            let (id, is_new) = find_or_add(transaction, &account).await?;
             let directory = earlier_buckets(&account);
             let (start, end) = directory.names();
             let records = transaction.scan(ScanRange { start, end }, usize::MAX).await?;
@@ -124,7 +105,7 @@ pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
                 Err(damage) => Err(KvError::Damaged { key, damage }),
             };
             let earlier = records.into_iter().map(space).collect::<Result<_>>()?;
-            Ok::<_, KvError>(Account { id, earlier, is_new })
+            Ok(Named::Done(Account { id, earlier, is_new }))
         })
     });
     made.await
@@ -145,9 +126,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
                 return Err(in_use(&account));
             }
             let Some(id) = id else { return Ok(None) };
-            if has_buckets(transaction, Directory::of(id, Kind::Space)).await?
-                || has_redis_keys(transaction, id).await?
-            {
+            if is_used(transaction, id).await? {
                 return Err(in_use(&account));
             }
             let dropped = Dropped { space: id.part(), dropped_at_ms: transaction.start_ts().physical_ms() };
@@ -155,15 +134,42 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
             transaction.put(dropped.key(), dropped.record())?;
             // Whoever makes a bucket at this moment writes that key, too: one of the two begins anew.
             transaction.delete(Directory::last_id_key(id))?;
-            Ok(Some(id.part()))
+            Ok(Some((id, dropped)))
         })
     });
-    let Some(part) = removed.await? else { return Ok(false) };
+    let Some((id, dropped)) = removed.await? else { return Ok(false) };
     client.anchor_pin().await.map_err(KvError::after_deletion)?;
     tokio::time::sleep(WAITS.removed_after()).await;
-    let (start, end) = part.prefix_range(&[]);
+    if keep_if_used(client, account, id, dropped).await? {
+        return Err(in_use(account));
+    }
+    let (start, end) = id.part().prefix_range(&[]);
     client.delete_range(ScanRange { start, end }).await.map_err(KvError::after_deletion)?;
     Ok(true)
+}
+
+/// Takes a removal back if a connection that had not noticed it yet has written to the account.
+async fn keep_if_used(client: &Client, account: &str, id: AccountId, dropped: Dropped) -> Result<bool> {
+    let kept = client.run(|transaction, _attempt| {
+        let account = account.to_owned();
+        Box::pin(async move {
+            // Only a gateway of 0.3 gives the name out again so soon.
+            let keeps = is_used(transaction, id).await? && find(transaction, &account).await?.is_none();
+            if keeps {
+                transaction.put(Directory::ACCOUNTS.key(&account), Directory::record(SpaceId(id.0)))?;
+                transaction.delete(dropped.key())?;
+            }
+            Ok(keeps)
+        })
+    });
+    kept.await.map_err(|error| match error {
+        KvError::Client(error) => KvError::after_deletion(error),
+        other => other,
+    })
+}
+
+async fn is_used(transaction: &Transaction, id: AccountId) -> Result<bool> {
+    Ok(has_buckets(transaction, Directory::of(id, Kind::Space)).await? || has_redis_keys(transaction, id).await?)
 }
 
 fn in_use(account: &str) -> KvError {

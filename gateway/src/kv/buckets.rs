@@ -12,11 +12,12 @@ use nokv_spaces::{AccountId, Directory, Dropped, Index, Kind, Layout, Space, Spa
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, outlast_caches, to_its_end};
+use super::accounts::{add, check_name, earlier_buckets, find, find_or_add, to_its_end};
 use super::bucket::Bucket;
 use super::distribution::Distribution;
 use super::error::{KvError, Result};
 use super::make_indexes::{IndexWanted, check_wanted, first_indexes, is_unfinished, job_of, next_indexes};
+use super::new_name::{Named, name_anew};
 use crate::waits::WAITS;
 
 /// Names that are remembered.
@@ -161,9 +162,8 @@ impl Buckets {
         if distribution.sharding().is_some() {
             client.require_sharding().await?;
         }
-        let made = client.run(|transaction, _attempt| {
+        let made = name_anew(client, |transaction, names| {
             let (name, distribution, indexes) = (name.clone(), distribution.clone(), indexes.clone());
-            let client = client.clone();
             Box::pin(async move {
                 if let Some((directory, bucket)) = name.find(transaction).await? {
                     distribution.check(bucket.layout.sharding.as_ref())?;
@@ -171,18 +171,24 @@ impl Buckets {
                     if let Some(next) = next.filter(|next| !are_same(next, &bucket.indexes)) {
                         name.write(transaction, directory, &bucket.layout, next)?;
                     }
-                    return Ok::<_, KvError>(None);
+                    return Ok(Named::Done(None));
                 }
-                let (account, _) = find_or_add(&client, transaction, &name.account).await?;
+                let own = match find(transaction, &name.account).await? {
+                    Some(account) => Directory::of(account, Kind::Space).key(&name.bucket),
+                    None => Directory::ACCOUNTS.key(&name.account),
+                };
+                let keys = [own, earlier_buckets(&name.account).key(&name.bucket)];
+                if let Some(wait) = names.wait_for(keys, transaction.start_ts()).await? {
+                    return Ok(wait);
+                }
+                let (account, _) = find_or_add(transaction, &name.account).await?;
                 let directory = Directory::of(account, Kind::Space);
-                let keys = [directory, earlier_buckets(&name.account)].map(|directory| directory.key(&name.bucket));
-                outlast_caches(&client, &keys, transaction.start_ts()).await?;
                 let id = add(transaction, directory, &name.bucket).await?;
                 let indexes = first_indexes(&indexes.unwrap_or_default(), transaction);
                 let space = Space { account, kind: Kind::Space, id };
                 let layout = Layout { space, sharding: distribution.sharding().cloned() };
                 name.write(transaction, directory, &layout, indexes)?;
-                Ok(Some(directory.key(&name.bucket)))
+                Ok(Named::Done(Some(directory.key(&name.bucket))))
             })
         });
         let made = made.await?;

@@ -7,6 +7,7 @@
 //! | `area.rs` | whose keys a request is about, and how its entries are stored |
 //! | `bucket.rs`, `buckets.rs` | a bucket as it is known; names of buckets |
 //! | `distribution.rs` | whether a bucket is sharded, as requests state it |
+//! | `new_name.rs` | the wait before a deleted name is used again |
 //! | `indexes.rs`, `make_indexes.rs` | entries of indexes, changed with each write; new indexes |
 //! | `find.rs` | keys by what their values say |
 //! | `long_numbers.rs` | indexed numbers beyond 64 bits |
@@ -34,6 +35,7 @@ pub(crate) mod json_text;
 pub(crate) mod load;
 mod long_numbers;
 pub(crate) mod make_indexes;
+mod new_name;
 pub(crate) mod range;
 pub(crate) mod read;
 pub(crate) mod replay;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_client::blocking::Client;
 use nokv_client::{Isolation, Options, ScanRange};
-use nokv_spaces::{AccountId, Sweeper};
+use nokv_spaces::{AccountId, Directory, Sweeper};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -265,14 +265,14 @@ fn a_watched_key_has_changed_if_and_only_if_it_was_written() {
     let served = start();
     let (mut redis, mut other) = (Redis::to(&served.gateways[0]), Redis::to(&served.gateways[1]));
     let (mut random, mut is_there, mut came_and_went) = (StdRng::seed_from_u64(1), false, 0);
+    let at_once = "redis.call('SET', 'key', 1) redis.call('DEL', 'key')";
     for round in 0..120 {
         let (was_there, mut is_written, mut commands) = (is_there, false, Vec::new());
         redis.run("WATCH key");
         for _ in 0..random.random_range(0..4) {
-            let command =
-                *["SET key 1", "SET key 1 PX 1", "DEL key", "DEL key", "FLUSHDB"].choose(&mut random).unwrap();
-            other.run(command);
-            is_written |= is_there || command.starts_with("SET");
+            let command = *["SET key 1", "SET key 1 PX 1", "DEL key", "FLUSHDB", at_once].choose(&mut random).unwrap();
+            drop(if command == at_once { other.eval(command, &[]) } else { other.run(command) });
+            is_written |= is_there || command.contains("SET");
             is_there = command == "SET key 1";
             until("the key expires", || is_there || other.exec(&["EXISTS key"]) == json!([0]));
             commands.push(command);
@@ -280,6 +280,10 @@ fn a_watched_key_has_changed_if_and_only_if_it_was_written() {
         came_and_went += usize::from(is_written && !was_there && !is_there);
         let outcome = redis.exec(&[["GET key", "INCR count"][round % 2]]);
         assert_eq!(outcome.is_null(), is_written, "round {round}, key there: {was_there}, {commands:?}");
+        if !is_there {
+            // The deletion of an expired key would count as a change in the next round.
+            other.run("FLUSHDB");
+        }
     }
     assert!(came_and_went > 10, "{came_and_went}");
 }
@@ -292,12 +296,12 @@ fn a_key_that_comes_and_goes_before_the_commit_fails_it() {
         let client = client.with_isolation(Isolation::Serializable);
         for is_put in [false, true] {
             let mut transaction = client.begin().await.unwrap();
-            transaction.commit_before_put(b"lock", transaction.start_ts());
+            transaction.commit_before_write(b"lock", transaction.start_ts());
             transaction.put("data", "new").unwrap();
             if is_put {
                 client.put("lock", "taken").await.unwrap();
+                client.delete("lock").await.unwrap();
             }
-            client.delete("lock").await.unwrap();
             assert_eq!(transaction.commit().await.is_err(), is_put);
         }
     });
@@ -459,6 +463,23 @@ fn an_idle_gateway_notices_a_pause_before_it_writes() {
         }
         has_waited
     }));
+}
+
+#[test]
+fn a_write_during_the_deletion_of_its_account_is_refused_or_kept() {
+    let served = start();
+    let (client, mut redis) = (client(&served), Redis::to(&served.gateways[1]));
+    redis.run("AUTH shop anything");
+    redis.run("SET key 1");
+    redis.run("DEL key");
+    let (reply, status) = thread::scope(|scope| {
+        let deletion = scope.spawn(|| served.ask("DELETE", "/accounts/shop", &[], "").status);
+        until("the record is deleted", || client.get(Directory::ACCOUNTS.key("shop")).unwrap().is_none());
+        (redis.line("SET key 2"), deletion.join().unwrap())
+    });
+    assert_eq!(status, if reply.starts_with("+OK") { 409 } else { 204 }, "{reply}");
+    redis.run("AUTH shop anything");
+    assert_eq!(redis.run("GET key") == "2", status == 409);
 }
 
 #[test]

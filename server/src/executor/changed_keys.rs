@@ -1,9 +1,9 @@
-//! What has changed between two timestamps: the keys of a range, for the expiry sweep, and the last put of one key.
+//! What has changed between two timestamps: the keys of a range, for the expiry sweep, and the deletion of one key.
 //! In a range, a locked key counts as changed, so the caller need not resolve locks to learn that nothing else has.
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView, SkippingCursor, Wanted};
-use nokv_percolator::{Found, Get, Key, Reply, Timestamp, last_put};
+use nokv_percolator::{Found, Get, Key, Reply, Timestamp, last_write};
 use nokv_raftstore::{RegionView, RequestContext};
 
 use super::read::clip;
@@ -65,9 +65,9 @@ impl<V: ReadView> Steps for Listing<V> {
 }
 
 impl<E: Engine> Executor<E> {
-    /// The last put after `after`, without its value, of a key that `get` has found absent. That read has waited for
+    /// The deletion after `after`, as an empty value, of a key that `get` has found absent. That read has waited for
     /// the commits up to its timestamp.
-    pub(crate) async fn last_put(
+    pub(crate) async fn deletion(
         &self,
         context: &RequestContext,
         get: &Get,
@@ -77,9 +77,9 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.check_view(&view, after.min(get.read.version))? {
             return Ok(Err(error));
         }
-        let put =
-            self.noted(context.region_id, self.checked(last_put(&view.view, &get.key, after, get.read.version)))?;
-        Ok(Ok(put.map(|commit_ts| Found { value: Bytes::new(), commit_ts })))
+        let written =
+            self.noted(context.region_id, self.checked(last_write(&view.view, &get.key, get.read.version)))?;
+        Ok(Ok(written.filter(|at| *at > after).map(|commit_ts| Found { value: Bytes::new(), commit_ts })))
     }
 
     /// The first keys of a forward scan that may have changed after `since`, and whether the deleted ones are among

@@ -74,9 +74,9 @@ impl Watched {
 
     /// True if a key that was missing, and is so again at `now`, may have existed in between.
     async fn came_and_went(&self, client: &Client, now: Timestamp) -> Result<bool> {
-        match client.was_put_between(&self.key.entry(), self.at, now).await {
+        match client.written_between(&self.key.entry(), self.at, now).await {
             Err(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })) => Ok(true),
-            outcome => outcome,
+            outcome => outcome.map(|written| written.is_some()),
         }
     }
 }
@@ -120,7 +120,7 @@ impl Attempt<'_> {
             let Some(begun) = self.begun().await? else { return Ok(false) };
             let entries = watched.iter().map(|watched| watched.key.entry()).collect();
             let (read_ts, missing) = (begun.read_ts(), watched.iter().filter(|watched| watched.version.is_none()));
-            missing.clone().for_each(|watched| begun.transaction.commit_before_put(&watched.key.entry(), read_ts));
+            missing.clone().for_each(|watched| begun.transaction.commit_before_write(&watched.key.entry(), read_ts));
             let found = begun.transaction.batch_get_committed(entries, read_ts).await?;
             for Watched { key, version: before, .. } in watched {
                 let found = found.get(&key.entry());

@@ -19,14 +19,14 @@ use super::region_error::KeySpace;
 use crate::executor::{Authorized, Executor, ReadTag, RegionLocks, RegionScan};
 
 pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
-    let (with_commit_ts, put_after) = (request.need_commit_ts, Timestamp(request.nokv_put_after));
+    let (with_commit_ts, written_after) = (request.need_commit_ts, Timestamp(request.nokv_written_after));
     let tag = ReadTag::of(request.context.as_ref());
     let history = history_of(request.context.as_ref());
     let (context, command) = get_command(request)?;
     let result = match executor.get_tagged(&context, &command, tag).await {
         // In a box, so that other gets pay nothing for it.
-        Ok(Ok(None)) if put_after != Timestamp::ZERO => {
-            Box::pin(executor.last_put(&context, &command, put_after)).await
+        Ok(Ok(None)) if written_after != Timestamp::ZERO => {
+            Box::pin(executor.deletion(&context, &command, written_after)).await
         }
         result => result,
     };

@@ -11,7 +11,7 @@ use nokv_transport::connections::{Gate, Slot};
 use nokv_transport::tls::Stream;
 use slog::{debug, info, warn};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -24,7 +24,7 @@ pub(crate) const CONNECTIONS_MAX: u32 = 10_000;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// Time between two calls of [`Protocol::forget_idle`].
 const FORGET_INTERVAL: Duration = Duration::from_secs(60);
-/// Connections that wait for an idle one to give way. The accept loop goes on meanwhile, for probes must not queue.
+/// At a port with probes, a connection waits for an idle one to give way only until so many more have arrived.
 const WAITING_MAX: usize = 16;
 /// Connections over the limit that are answered at once, and the least and the most time that each has.
 /// The accept loop waits for the least time, so a client that leaks connections faster than that delays probes.
@@ -36,6 +36,8 @@ const REFUSAL_TIME_MAX: Duration = Duration::from_secs(5);
 pub(crate) trait Protocol: Send + Sync + 'static {
     /// Its name in logs and metrics.
     const NAME: &'static str;
+    /// Whether it answers probes over the limit. They must not queue behind connections that wait for room.
+    const HAS_PROBES: bool = false;
 
     fn gateway(&self) -> &Gateway;
 
@@ -95,6 +97,7 @@ pub(crate) async fn accept<P: Protocol>(
     let (stopping, stopped) = watch::channel(false);
     let accepting = async {
         let (mut refusals, mut waiting) = (Refusals::default(), FuturesUnordered::new());
+        let mut newest = VecDeque::new();
         loop {
             tokio::select! {
                 biased;
@@ -102,10 +105,12 @@ pub(crate) async fn accept<P: Protocol>(
                     Some(slot) => drop(served.spawn(establish(protocol.clone(), socket, slot, stopped.clone()))),
                     None => refusals.spawn(protocol.clone().refuse(socket)).await,
                 },
-                accepted = Gate::next_socket(&listener) => match accepted {
+                accepted = Gate::next_socket(&listener), if P::HAS_PROBES || waiting.is_empty() => match accepted {
                     Ok((socket, from)) => {
-                        let slot = gate.slot_for(from.ip(), waiting.len() < WAITING_MAX);
-                        waiting.push(async move { (socket, slot.await) });
+                        let (place, displaced) = oneshot::channel();
+                        newest.truncate(WAITING_MAX - 1);
+                        newest.push_front(place);
+                        waiting.push(await_room(&gate, socket, from, displaced));
                     }
                     Err(error) => warn!(log, "failed to accept a connection"; "protocol" => P::NAME, "error" => %error),
                 },
@@ -130,6 +135,21 @@ pub(crate) async fn accept<P: Protocol>(
         warn!(log, "timed out waiting for connections to finish at shutdown"; "protocol" => P::NAME);
     }
     info!(log, "listener stopped"; "protocol" => P::NAME);
+}
+
+/// Waits for a slot, at most until the sender of `displaced` is dropped.
+async fn await_room(
+    gate: &Gate,
+    socket: TcpStream,
+    from: SocketAddr,
+    displaced: oneshot::Receiver<()>,
+) -> (TcpStream, Option<Slot>) {
+    let slot = tokio::select! {
+        biased;
+        slot = gate.slot_for(from.ip(), true) => slot,
+        _ = displaced => gate.slot_for(from.ip(), false).await,
+    };
+    (socket, slot)
 }
 
 async fn establish<P: Protocol>(protocol: Arc<P>, socket: TcpStream, slot: Slot, mut stopped: watch::Receiver<bool>) {
@@ -157,7 +177,6 @@ mod tests {
 
     use nokv_client::{Client, Options};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tokio::sync::oneshot;
 
     use super::*;
 
@@ -166,6 +185,7 @@ mod tests {
 
     impl Protocol for Counter {
         const NAME: &'static str = "test";
+        const HAS_PROBES: bool = true;
 
         fn gateway(&self) -> &Gateway {
             &self.0
@@ -259,7 +279,7 @@ mod tests {
             let mut said = [0; 4];
             std::io::Read::read_exact(&mut socket, &mut said).is_ok() && said == *b"full"
         };
-        assert!(tokio::task::spawn_blocking(move || leaked.iter().rev().any(is_refused)).await.unwrap());
+        assert!(tokio::task::spawn_blocking(move || leaked.iter().any(is_refused)).await.unwrap());
     }
 
     #[tokio::test]

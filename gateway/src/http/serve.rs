@@ -73,6 +73,7 @@ struct Http {
 
 impl Protocol for Http {
     const NAME: &'static str = "http";
+    const HAS_PROBES: bool = true;
 
     fn gateway(&self) -> &Gateway {
         &self.api.gateway

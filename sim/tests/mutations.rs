@@ -2,6 +2,7 @@
 //! One that is not found any more means that the simulator has become blind to its kind.
 #![cfg(feature = "failpoints")]
 
+use nokv_replication::failpoints::SWITCH_WITHOUT_CATCHING_UP;
 use nokv_sim::mutations::{MUTATIONS, Mutation, find};
 
 use crate::parts::{Part, in_parts};
@@ -18,5 +19,8 @@ pub fn assert_found(mutation: &Mutation) {
 
 in_parts!(mistakes_are_found: a b c d e f g h i j k l);
 fn mistakes_are_found(part: Part) {
-    part.of(MUTATIONS.iter().filter(|mutation| mutation.within_seeds <= SOON)).for_each(assert_found);
+    // That one needs a standby that lags at the right moment, and it loses acknowledged writes.
+    let is_checked =
+        |mutation: &&Mutation| mutation.within_seeds <= SOON || mutation.name == SWITCH_WITHOUT_CATCHING_UP;
+    part.of(MUTATIONS.iter().filter(is_checked)).for_each(assert_found);
 }

@@ -121,8 +121,9 @@ async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted()
     assert_eq!(value(&node, "key"), "resolved");
     assert_eq!((node.run(&["put", "key", "mine"]).0, value(&node, "key").as_str()), (0, "mine"));
     assert!(gateway.connect().ask("INFO replication").contains("role:master"));
-    assert!(is_read_only(" count\r\n"));
-    until("the connection may write", || !is_read_only("INCR count\r\n"));
+    // A writer with a buffer never stops between two commands.
+    assert!(is_read_only(" count\r\nINCR"));
+    until("the connection may write", || !is_read_only(" count\r\nINCR"));
     assert_eq!(gateway.connect().ask("GET count"), "1");
     assert!(node.run(&["cluster", "events", "--kind", "replication"]).1.contains("standby of cluster"));
 }

@@ -150,6 +150,7 @@ impl Connection {
                     }
                     self.failed_until
                         .take_if(|until| wire.input.received_bytes() - wire.input.unread_bytes() >= *until);
+                    self.read_only.take_if(|refusal| refusal.is_over());
                     continue;
                 }
                 Ok(None) => {}

@@ -83,6 +83,12 @@ impl Peer {
         }
         let known = self.newest_epoch().conf_ver;
         let shown = envelope.region_epoch.map_or(0, |epoch| epoch.conf_ver);
+        let is_member = self.region.peer(PeerId(from.id)).is_some();
+        // It also answers for earlier peers of this store, which may be all that the sender knows. Without data it
+        // cannot know: the epoch is hearsay then, and the members are unknown.
+        if to.id <= self.me.id && !is_member && shown < known && self.has_data() {
+            return Addressed::FromTheDead;
+        }
         if to.id != self.me.id {
             // Ids only rise: a later peer of this store means that this one was removed.
             let replaced = to.id > self.me.id && to.store_id == self.me.store_id && shown > known;
@@ -90,14 +96,7 @@ impl Peer {
         }
         // A sender that is no member here may be one by a change that we have not applied yet, but only if it knows
         // more than we do.
-        if self.region.peer(PeerId(from.id)).is_some() || shown > self.region.epoch().conf_ver {
-            Addressed::Me
-        } else if shown < known && self.has_data() {
-            // Without data it cannot know: the epoch is hearsay then, and the members are unknown.
-            Addressed::FromTheDead
-        } else {
-            Addressed::Nobody
-        }
+        if is_member || shown > self.region.epoch().conf_ver { Addressed::Me } else { Addressed::Nobody }
     }
 
     /// The raft message, if its envelope fits and it is of a kind that peers send.

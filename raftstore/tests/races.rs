@@ -6,10 +6,11 @@ use std::time::Duration;
 use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::ApplyTask;
+use nokv_raftstore::merge::{Cause, Claim, Source};
 use nokv_raftstore::message::StoreMessage;
 use nokv_raftstore::records::decode_hard_state;
-use nokv_raftstore::{Config, StoreError};
-use nokv_transport::RegionId;
+use nokv_raftstore::{Config, MemberChange, StoreError};
+use nokv_transport::{PeerId, RegionId};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
@@ -17,6 +18,11 @@ use crate::cluster::Cluster;
 
 /// Three stores with one region, led by store 1. Its log may have 20 entries.
 fn cluster() -> Cluster {
+    cluster_split_at(&[])
+}
+
+/// The same with a further region from each of `splits` on.
+fn cluster_split_at(splits: &[&[u8]]) -> Cluster {
     let config = Config {
         seed: 7,
         log_entries_slack: 4096,
@@ -25,9 +31,11 @@ fn cluster() -> Cluster {
         follower_lag_max: Duration::ZERO,
         ..Config::default()
     };
-    let mut cluster = Cluster::new(3, &[], config);
-    cluster.node(1).parts.store.campaign_first(RegionId(1)).expect("it may campaign");
-    assert_eq!(cluster.elect(1), 1);
+    let mut cluster = Cluster::new(3, splits, config);
+    for region in (1..).take(splits.len() + 1) {
+        cluster.node(1).parts.store.campaign_first(RegionId(region)).expect("it may campaign");
+        assert_eq!(cluster.elect(region), 1);
+    }
     cluster
 }
 
@@ -144,6 +152,52 @@ fn a_peer_is_elected_while_it_applies_a_snapshot() {
     cluster.node(3).held = false;
     assert_eq!(cluster.elect(1), 3);
     assert_eq!(cluster.node(3).value(&[0]), Some(b"old".to_vec()));
+}
+
+/// Store 3 misses a merge. Its source gives way to the target's snapshot, which is then never restored.
+#[test]
+fn a_frozen_source_goes_when_its_target_is_removed() {
+    let mut cluster = cluster_split_at(&[b"m"]);
+    cluster.run(Duration::from_millis(50));
+    cluster.crash(3, 0);
+    let mut merged = cluster.node(1).merge(2, 1);
+    cluster.run(Duration::from_millis(200));
+    assert!(matches!(merged.try_recv(), Ok(Some(Ok(())))));
+    for key in 0..40 {
+        let _outcome = cluster.node(1).put(1, &[key], b"value");
+        cluster.run(Duration::from_millis(5));
+    }
+    cluster.run(Duration::from_millis(500));
+    cluster.start(3);
+    cluster.node(3).held = true;
+    let gives_way = (0..5_000).any(|_| {
+        run_stalling(&mut cluster, 1, &mut Vec::new(), |_| false).unwrap();
+        cluster.node(3).parts.store.peers().any(|peer| peer.region_id() == RegionId(2) && peer.is_merging())
+    });
+    assert!(gives_way, "the snapshot claims the source");
+
+    let _outcome = cluster.node(1).change_members(1, vec![MemberChange::Remove(PeerId(13))], false);
+    cluster.run(Duration::from_millis(200));
+    cluster.node(3).held = false;
+    cluster.run(Duration::from_secs(12));
+    assert!(cluster.node(3).find(1).is_none(), "the target is removed");
+    assert!(cluster.node(3).find(2).is_none(), "nothing needs the source any more");
+}
+
+/// A later target had frozen the source for a snapshot, and gives up after the first target's log has claimed it.
+#[test]
+fn an_abandoned_snapshot_does_not_release_a_source_that_a_log_has_claimed() {
+    let mut cluster = cluster_split_at(&[b"m"]);
+    cluster.run(Duration::from_millis(50));
+    let (node, source) = (cluster.node(3), RegionId(2));
+    let region = node.state(2).region.as_ref().clone();
+    let cause = Cause::Commit(Source { region, commit: 0, before_term: 0, entries: Vec::new() });
+    node.send(StoreMessage::Claim(Box::new(Claim { source, target: RegionId(1), cause })));
+    node.take_in().unwrap();
+    let now = node.now();
+    node.parts.store.collect(now, &mut Default::default()).unwrap();
+    node.parts.store.handle(StoreMessage::UnfreezePeer(source), now).unwrap();
+    assert!(node.parts.store.peers().any(|peer| peer.region_id() == source && peer.is_merging()));
 }
 
 /// A crash may keep the new region's log and lose the data that says that it exists.

@@ -52,6 +52,13 @@ impl Peer {
         gives_way
     }
 
+    /// The snapshot that claimed this peer will not be restored. A log that has claimed it since keeps it.
+    pub(crate) fn end_snapshot_claim(&mut self) {
+        if self.merging.claim.as_ref().is_none_or(|claim| !claim.by_log) {
+            self.unfreeze();
+        }
+    }
+
     /// Another store says that the region was merged. Of two that differ, the one that knows more counts.
     pub fn learn_merge_outcome(&mut self, outcome: MergeOutcome) {
         let last = |outcome: &MergeOutcome| outcome.successors().last().map(|successor| successor.version);

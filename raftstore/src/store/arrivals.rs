@@ -116,14 +116,12 @@ impl Store {
 
     /// Peers without data that nobody writes to any more make room.
     pub(super) fn drop_forgotten(&mut self) {
-        let delegates = &self.context.delegates;
-        self.peers.retain(|region, peer| {
-            let forgotten = peer.is_forgotten();
-            if forgotten {
-                delegates.end_coming(*region);
-            }
-            !forgotten
-        });
+        let forgotten: Vec<_> = self.peers.values().filter(|peer| peer.is_forgotten()).map(Peer::region_id).collect();
+        for region in forgotten {
+            self.release_frozen(region, None);
+            self.peers.remove(&region);
+            self.context.delegates.end_coming(region);
+        }
     }
 
     /// Whether a peer of this id was removed from here.

@@ -102,6 +102,7 @@ impl Store {
 
     /// Destroys a removed peer. Its tombstone replaces its log on disk with this ready batch.
     pub(super) fn destroy_peer(&mut self, region: RegionId, batch: &mut ReadyBatch) {
+        self.release_frozen(region, None);
         let Some(peer) = self.peers.remove(&region) else { return };
         let id = peer.id();
         let record = peer.destroy(batch);

@@ -31,7 +31,7 @@ impl Store {
             StoreMessage::PeerFrozen { target, frozen, by_log } => self.source_frozen(target, *frozen, by_log),
             StoreMessage::UnfreezePeer(source) => {
                 if let Some(peer) = self.wake(source) {
-                    peer.unfreeze();
+                    peer.end_snapshot_claim();
                 }
             }
             StoreMessage::Merged(source, successor) => self.source_merged(source, successor),
@@ -129,6 +129,9 @@ impl Store {
             self.tasks.push(ApplyTask::PeerFrozen { target, source });
         } else if let Some(peer) = self.wake(target) {
             peer.add_frozen(frozen);
+        } else {
+            // The target has gone since its claim.
+            self.notify(source, StoreMessage::UnfreezePeer(source));
         }
     }
 

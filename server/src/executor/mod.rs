@@ -51,6 +51,7 @@
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
+//! | `raw_slots.rs` | the order of compare-and-swap with other raw writes |
 //! | `raw_space.rs` | where they are kept, by the API's version |
 //! | `raw_ttl/` | expiry of those that have a time to live |
 //! | `budget.rs` | how much may be under way |
@@ -110,6 +111,7 @@ mod raw;
 mod raw_batch;
 mod raw_cas;
 mod raw_checksum;
+mod raw_slots;
 mod raw_space;
 mod raw_ttl;
 mod read;
@@ -270,6 +272,7 @@ pub struct Executor<E: Engine> {
     safe_point_keeper: Option<Arc<dyn SafePointKeeper>>,
     deadlock_detector: Option<Arc<dyn DeadlockDetector>>,
     raw_endings: Arc<RawEndings>,
+    raw_slots: Arc<raw_slots::RawSlots>,
     activity: Arc<Activity>,
     wall_clock_ms: WallClock,
     on_failure: OnFailure,
@@ -304,6 +307,7 @@ impl<E: Engine> Executor<E> {
             safe_point_keeper: None,
             deadlock_detector: None,
             raw_endings: Arc::default(),
+            raw_slots: Arc::default(),
             activity: Arc::default(),
             wall_clock_ms: Arc::new(unix_ms),
             on_failure,
@@ -430,6 +434,7 @@ impl<E: Engine> Clone for Executor<E> {
             safe_point_keeper: self.safe_point_keeper.clone(),
             deadlock_detector: self.deadlock_detector.clone(),
             raw_endings: self.raw_endings.clone(),
+            raw_slots: self.raw_slots.clone(),
             activity: self.activity.clone(),
             wall_clock_ms: self.wall_clock_ms.clone(),
             on_failure: self.on_failure.clone(),

@@ -120,6 +120,7 @@ impl<E: Engine> Executor<E> {
         writes: &[RawWrite<'_>],
         latches: Option<LatchGuard>,
     ) -> Result<(), ExecuteError> {
+        let slots = if latches.is_some() { Vec::new() } else { self.share_raw_slots(writes).await? };
         let keys = || writes.iter().map(|write| write.key);
         let mut admitted = self.admit_write(context, keys(), writes.iter().any(|write| write.value.is_some()))?;
         self.check_writable(context).await?;
@@ -139,7 +140,7 @@ impl<E: Engine> Executor<E> {
         self.note_writes(context, space.into(), keys());
         self.limit_writes(space.into(), keys())?;
         let (term, epoch) = (admitted.term, admitted.region.epoch());
-        let held = Box::new((latches, order, ending, charge));
+        let held = Box::new((latches, slots, order, ending, charge));
         let proposal = Proposal { region_id: context.region_id, term, epoch, batch, held };
         Ok(self.replicate(proposal).await?)
     }

@@ -1,5 +1,5 @@
 //! Raw keys that are changed by compare-and-swap. These writes are ordered by latches, as those of transactions are;
-//! so must be all other writes of the same keys, which their clients say with each.
+//! so are other writes whose clients set `for_cas`. `raw_slots.rs` orders a swap with the rest.
 
 use std::iter::once;
 
@@ -29,6 +29,7 @@ impl<E: Engine> Executor<E> {
         self.check_writable(context).await?;
         let pass = self.pass_ranges(context.region_id, |range| range.contains(key)).await?;
         let latches = self.latch(once(key)).await?;
+        let slot = self.take_raw_slot(key).await?;
         let order = if space == RawSpace::Encoded { Some(self.raw_order(context).await?) } else { None };
         let (batch, ending) = self.raw_effects(context, space, &[write]);
         let charge = self.charge(batch.encoded_bytes())?;
@@ -49,12 +50,12 @@ impl<E: Engine> Executor<E> {
         // Under the term of the view: nobody has written in between.
         let (term, epoch) = (view.term, view.epoch());
         drop(view);
-        let held = Box::new((pass, latches, order, ending, charge));
+        let held = Box::new((pass, latches, slot, order, ending, charge));
         self.replicate(Proposal { region_id: context.region_id, term, epoch, batch, held }).await?;
         Ok((true, found))
     }
 
-    /// As [`Executor::raw_write`], ordered with what compares and swaps the same keys.
+    /// As [`Executor::raw_write`], under the latches of its keys.
     ///
     /// # Errors
     /// As [`Executor::raw_write`].

@@ -65,7 +65,7 @@ fn count(engine: &MemoryEngine, cf: Cf) -> usize {
 }
 
 /// Begins `second` while `first` is proposed and not applied.
-async fn overlap<A: Future, B: Future>(rig: &Rig, first: A, second: B) -> (A::Output, B::Output) {
+pub(super) async fn overlap<A: Future, B: Future>(rig: &Rig, first: A, second: B) -> (A::Output, B::Output) {
     rig.log.hold();
     let second = async {
         rig.log.until_waited_for().await;

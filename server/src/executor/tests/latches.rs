@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nokv_raftstore::RegionError;
 
+use super::delete_range::overlap;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,4 +63,29 @@ async fn waiting_for_latches_ends_with_a_reason() {
     assert!(busy.contains("same keys"), "{busy}");
     rig.log.release();
     assert!(first.await.unwrap().unwrap().errors.is_empty());
+}
+
+#[tokio::test]
+async fn a_swap_is_ordered_with_raw_writes_that_take_no_latch() {
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let (executor, at) = (&rig.executor, &context(1));
+    for space in [RawSpace::Plain, RawSpace::Encoded] {
+        let kept = space.kept(Bytes::from_static(b"k"));
+        let key = &kept[..];
+        for value in [Some(&b"written"[..]), None] {
+            // A batch may name a key twice.
+            let writes = [RawWrite { key, value, ttl_s: 0 }; 2];
+            executor.raw_write(at, space, &[raw(key, b"old")]).await.unwrap();
+            let swap = executor.raw_compare_and_swap(at, space, Some(b"old"), raw(key, b"swapped"));
+            let (written, swapped) = overlap(&rig, executor.raw_write(at, space, &writes), swap).await;
+            written.unwrap();
+            assert_eq!(swapped.unwrap(), (false, value.map(Bytes::copy_from_slice)));
+
+            let swap = executor.raw_compare_and_swap(at, space, value, raw(key, b"swapped"));
+            let (swapped, written) = overlap(&rig, swap, executor.raw_write(at, space, &writes)).await;
+            written.unwrap();
+            assert!(swapped.unwrap().0);
+            assert_eq!(executor.raw_get(at, space, key).await.unwrap().as_deref(), value);
+        }
+    }
 }

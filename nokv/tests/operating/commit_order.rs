@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nokv_client::{ChangeEvent, Changes, Client, ErrorCode, Mutation, Options, ScanRange, Timestamp};
 use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
-use nokv_proto::{errors, kvrpcpb, pb};
+use nokv_proto::{errors, kvrpcpb, pb, tinykvpb};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
@@ -322,4 +322,57 @@ async fn a_retry_passes_the_locks_of_a_failed_call_but_not_those_of_a_running_on
     assert!(go.commit("a", (failed, failed.later(3_600_000))).await.is_some());
     let retry = async || go.mutate(&["x"], go.timestamps().await).await.map_err(|error| format!("{error:?}"));
     until_async("the lock is resolved long before it expires", retry).await;
+}
+
+/// Prewrites `key` for an async commit of `keys` whose locks expire at once. Returns its lowest commit timestamp.
+async fn prewrite_async(go: &Go, key: &'static str, keys: [&'static str; 2], start_version: u64) -> u64 {
+    let request = kvrpcpb::PrewriteRequest {
+        context: Some(kvrpcpb::Context { region_id: go.region(key).await, ..Default::default() }),
+        mutations: vec![kvrpcpb::Mutation { key: key.into(), value: "async".into(), ..Default::default() }],
+        primary_lock: keys[0].into(),
+        secondaries: if key == keys[0] { vec![keys[1].into()] } else { Vec::new() },
+        use_async_commit: true,
+        max_commit_ts: u64::MAX,
+        start_version,
+        lock_ttl: 1,
+        ..Default::default()
+    };
+    let response = TikvClient::new(go.channel.clone()).kv_prewrite(request).await.unwrap().into_inner();
+    assert_ne!(response.min_commit_ts, 0, "{response:?}");
+    response.min_commit_ts
+}
+
+/// The commit timestamp of a transaction that has ended, or 0 for a rollback; by NoKV's Go protocol or by TinyKV's.
+async fn outcome_of(go: &Go, by_go: bool, primary: &'static str, lock_ts: u64) -> Option<u64> {
+    let (primary_key, current_ts) = (Bytes::from(primary), go.client.timestamp().await.unwrap().0);
+    if by_go {
+        let request = Some(pb::CheckTxnStatusRequest { primary_key, lock_ts, current_ts, ..Default::default() });
+        let request = pb::KvCheckTxnStatusRequest { context: go.context(primary).await, request };
+        let status = go.calls().kv_check_txn_status(request).await.unwrap().into_inner().response?;
+        assert_eq!(status.error, None);
+        return (status.lock_ttl == 0).then_some(status.commit_version);
+    }
+    let context = Some(kvrpcpb::Context { region_id: go.region(primary).await, ..Default::default() });
+    let request = tinykvpb::CheckTxnStatusRequest { context, primary_key, lock_ts, current_ts };
+    let mut calls = tinykvpb::tiny_kv_client::TinyKvClient::new(go.channel.clone());
+    let status = calls.kv_check_txn_status(request).await.unwrap().into_inner();
+    (status.region_error.is_none() && status.lock_ttl == 0).then_some(status.commit_version)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_async_commit_ends_for_clients_that_cannot_check_its_secondaries() {
+    let dir = TempDir::new().unwrap();
+    let (_node, go) = two_regions(&dir).await;
+    let cases =
+        [(["a", "w"], false, true), (["b", "x"], false, false), (["c", "y"], true, true), (["d", "z"], true, false)];
+    for (keys, by_go, is_complete) in cases {
+        let start = go.client.timestamp().await.unwrap().0;
+        let bound = prewrite_async(&go, keys[0], keys, start).await;
+        let expected = if is_complete { bound.max(prewrite_async(&go, keys[1], keys, start).await) } else { 0 };
+        until_async("the transaction has ended", async || outcome_of(&go, by_go, keys[0], start).await.is_some()).await;
+        assert_eq!(outcome_of(&go, by_go, keys[0], start).await, Some(expected));
+        for key in keys {
+            assert_eq!(go.client.get(key).await.unwrap().is_some(), is_complete);
+        }
+    }
 }

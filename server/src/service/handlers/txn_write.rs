@@ -3,6 +3,7 @@
 //! Each turns its request into a command, and the reply into the response; the rules are percolator's.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use nokv_client::MUTATE_SOURCE;
 use nokv_engine::Engine;
@@ -28,6 +29,9 @@ use super::key_error;
 use super::region_error::KeySpace;
 use crate::executor::{Authorized, CommitRefusal, ExecuteError, NotCommitted, PrewriteTerms, ReadTag, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
+
+/// How long a status check tries to finish an async commit, before it reports the lock as alive.
+const FINISH_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) async fn prewrite<E: Engine>(
     executor: Authorized<'_, E>,
@@ -314,6 +318,26 @@ pub(crate) async fn check_txn_status<E: Engine>(
         }
         answer
     })
+}
+
+/// As [`check_txn_status`], for protocols that cannot check secondaries. To their clients an abandoned async commit
+/// would stay alive, so the store finishes its primary once that has expired.
+pub(crate) async fn check_or_finish_txn<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: CheckTxnStatusRequest,
+) -> Result<CheckTxnStatusResponse, Status> {
+    let response = check_txn_status(executor, request.clone()).await?;
+    let start_ts = Timestamp(request.lock_ts);
+    // The store's client judges the lock again by the cluster's clock, which says nothing about a counter.
+    let has_expired = !start_ts.is_counter() && start_ts.ttl_over(response.lock_ttl, Timestamp(request.current_ts));
+    // A caller that may not write all keys of the lock has got an error instead of it.
+    let abandoned = response.lock_info.clone().filter(|lock| lock.use_async_commit && has_expired);
+    if let Some((client, lock)) = executor.client().zip(abandoned)
+        && client.with_deadline(FINISH_MAX).finish_locks(vec![lock]).await.is_ok()
+    {
+        return check_txn_status(executor, request).await;
+    }
+    Ok(response)
 }
 
 fn action(action: StatusAction) -> Action {

@@ -198,7 +198,7 @@ tonic_service!(
                 &self.calls.kv_check_txn_status,
                 &scope,
                 request,
-                txn_write::check_txn_status,
+                txn_write::check_or_finish_txn,
             );
             respond!(KvCheckTxnStatusResponse, served, |served: kvrpcpb::CheckTxnStatusResponse| {
                 pb::CheckTxnStatusResponse {

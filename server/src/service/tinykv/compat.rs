@@ -119,7 +119,7 @@ pub(crate) async fn check_txn_status<E: Engine>(
         rollback_if_not_exist,
         ..Default::default()
     };
-    let answer = txn_write::check_txn_status(executor, request).await?;
+    let answer = txn_write::check_or_finish_txn(executor, request).await?;
     if let Some(error) = answer.error {
         // The response has no field for errors. A lock that this call must not end is reported as alive.
         if let Some(lock) =

@@ -1,5 +1,5 @@
 //! One expiry pass over the Redis databases: deletes expired entries, and the elements of collections that were deleted
-//! or replaced. It records the number of entries of each database for `DBSIZE` and `INFO`.
+//! or replaced. It records the number of entries of each database for `INFO`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,12 +112,6 @@ fn transactions(keys: &[Bytes]) -> Vec<(AccountId, &[Bytes])> {
 }
 
 impl Shared {
-    /// The number of entries that a database had when it was last swept.
-    pub(super) async fn last_count(&self, database: Database) -> Result<u64> {
-        let record = self.gateway.client().get(Sweeper::count_key(database)).await?;
-        Ok(record.as_ref().and_then(Counts::decode).unwrap_or_default().entries)
-    }
-
     /// Keeps the numbers that `INFO` shows current, whichever process sweeps. It never returns.
     pub(super) async fn follow_counts(self: &Arc<Self>, mut counted: watch::Receiver<()>) {
         loop {

@@ -410,6 +410,16 @@ fn a_transaction_that_lists_keys_gets_its_turn_beside_a_writer() {
     beside(|at| drop(writer.run(&format!("SET new{at} 1"))), count);
 }
 
+#[test]
+fn dbsize_counts_all_keys_of_a_large_database() {
+    let served = start();
+    let mut redis = Redis::to(&served.gateways[0]);
+    for thousand in 0..101 {
+        redis.fill("MSET", 1_000, |at| format!("{thousand}:{at} 1"));
+    }
+    assert_eq!(redis.run("DBSIZE"), 101_000);
+}
+
 /// go-redis resends all of a pipeline whose first reply is `TRYAGAIN`.
 #[test]
 fn a_pipeline_whose_rest_is_applied_does_not_begin_with_tryagain() {

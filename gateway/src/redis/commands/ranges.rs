@@ -34,8 +34,6 @@ pub(crate) enum Range {
 const ROWS_FIRST: usize = 32;
 const ROWS_MAX: usize = 512;
 const PAGE_BYTES: usize = 2 << 20;
-/// Keys that `DBSIZE` counts itself.
-const COUNTED_MAX: u64 = 100_000;
 /// Keys that one reply of `KEYS` has.
 const KEYS_MAX: usize = 1_000_000;
 /// Keys among which `RANDOMKEY` chooses.
@@ -144,14 +142,9 @@ impl Attempt<'_> {
         let mut pages = Pages::new(call.database.prefix_range(&[]));
         let mut count = 0;
         while !pages.is_over() {
-            count += self.page(call, &mut pages, ROWS_MAX).await?.len() as u64;
-            if count >= COUNTED_MAX {
-                let swept = self.shared.last_count(call.database).await?;
-                count = count.max(swept);
-                break;
-            }
+            count += self.page(call, &mut pages, ROWS_MAX).await?.len();
         }
-        Ok(Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)))
+        Ok(Reply::length(count))
     }
 
     /// Chooses among the first keys, or if there are many, among those behind a random place.

@@ -20,7 +20,7 @@ pub enum Workload {
     RawPut,
     /// Read one raw key (etcd: a linearizable Range).
     RawGet,
-    /// Read one key at a fresh timestamp (etcd: a linearizable Range).
+    /// Read the newest value of one key (etcd: a linearizable Range).
     Get,
     /// Read one key at a timestamp allocated before the run (etcd: a linearizable Range).
     GetAt,
@@ -78,7 +78,7 @@ pub enum Operation {
     RawPut(Bytes, Bytes),
     /// Read a non-transactional key.
     RawGet(Bytes),
-    /// Read at a fresh timestamp.
+    /// Read the newest value.
     Get(Bytes),
     /// Read at the run's timestamp.
     GetAt(Bytes),

@@ -164,11 +164,13 @@ await_all() {
 run() { begin "$@" && await_all; }
 
 # in_turns FUNCTION ARGUMENT…: calls it for each turn with a side, the beginning of its files' names, and the arguments.
+# A turn must not pay for the compactions of the one before.
 in_turns() {
   local side sides
   for ((TURN = 0; TURN < TURNS; TURN++)); do
     ((TURN % 2)) && sides=(other ours) || sides=(ours other)
     for side in "${sides[@]}"; do
+      servers_settle
       "$1" "$side" "$ROW.$side.$TURN" "${@:2}"
       await_all
     done

@@ -99,7 +99,7 @@ impl Peer {
     /// From now on it takes part in nothing, and request threads do not see it. A merge that has claimed it goes on.
     pub(crate) fn retire(&mut self) {
         self.delegate.retire();
-        if self.removing.is_none() && self.merging.claim.as_ref().is_none_or(|claim| !claim.by_log) {
+        if self.removing.is_none() && !self.is_claimed_by_log() {
             self.removing = Some(Removing { region: self.region.as_ref().clone(), end: End::Retired });
             self.step_aside();
         }

@@ -52,9 +52,14 @@ impl Peer {
         gives_way
     }
 
+    /// Whether a target's log needs this source.
+    pub(super) fn is_claimed_by_log(&self) -> bool {
+        self.merging.claim.as_ref().is_some_and(|claim| claim.by_log)
+    }
+
     /// The snapshot that claimed this peer will not be restored. A log that has claimed it since keeps it.
     pub(crate) fn end_snapshot_claim(&mut self) {
-        if self.merging.claim.as_ref().is_none_or(|claim| !claim.by_log) {
+        if !self.is_claimed_by_log() {
             self.unfreeze();
         }
     }
@@ -69,7 +74,7 @@ impl Peer {
 
     /// Outcome of the region's merge, if another store said that it was merged, and nobody claims the peer by a log.
     pub fn merge_outcome(&self) -> Option<&MergeOutcome> {
-        let claimed = self.removing.is_some() || self.merging.claim.as_ref().is_some_and(|claim| claim.by_log);
+        let claimed = self.removing.is_some() || self.is_claimed_by_log();
         self.merging.merge_outcome.as_ref().filter(|_| !claimed)
     }
 

@@ -142,6 +142,7 @@ use nokv_client::{Client, Confirmations, TimestampOracle};
 use nokv_engine::{Engine, Error as EngineError};
 use nokv_percolator::{Error as MvccError, InMemoryLocks, KnownRecords, Latches, NewestRecords};
 use nokv_raftstore::{Raftstore, RegionId};
+use slog::Logger;
 
 use self::activity::Activity;
 pub use self::activity::{ActivityTotals, TxnProgress};
@@ -276,6 +277,7 @@ pub struct Executor<E: Engine> {
     activity: Arc<Activity>,
     wall_clock_ms: WallClock,
     on_failure: OnFailure,
+    log: Logger,
 }
 
 impl<E: Engine> Executor<E> {
@@ -311,6 +313,7 @@ impl<E: Engine> Executor<E> {
             activity: Arc::default(),
             wall_clock_ms: Arc::new(unix_ms),
             on_failure,
+            log: Logger::root(slog::Discard, slog::o!()),
         }
     }
 
@@ -330,6 +333,15 @@ impl<E: Engine> Executor<E> {
 
     pub(crate) fn client(&self) -> Option<&Client> {
         self.client.as_ref()
+    }
+
+    /// The same, with a log for failures that no response reports.
+    pub(crate) fn with_log(self, log: Logger) -> Self {
+        Self { log, ..self }
+    }
+
+    pub(crate) fn log(&self) -> &Logger {
+        &self.log
     }
 
     /// The same, able to serve reads also where it follows: `leaders` asks those that lead.
@@ -438,6 +450,7 @@ impl<E: Engine> Clone for Executor<E> {
             activity: self.activity.clone(),
             wall_clock_ms: self.wall_clock_ms.clone(),
             on_failure: self.on_failure.clone(),
+            log: self.log.clone(),
         }
     }
 }

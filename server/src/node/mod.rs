@@ -68,6 +68,7 @@ pub struct Assembly<E: Engine> {
 impl<E: Engine> Assembly<E> {
     /// Builds the services.
     pub fn new(mut base: Foundation<E>) -> Self {
+        base.executor = base.executor.with_log(base.log.clone());
         if let Some(link) = &base.link {
             let detector = Arc::new(PlacementDetector::new(link.clone(), base.executor.raftstore().store_id()));
             let keeper = Arc::new(AgreedSafePoint::new(link.clone()));

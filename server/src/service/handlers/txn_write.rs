@@ -21,6 +21,7 @@ use nokv_proto::kvrpcpb::{
     TxnHeartBeatResponse,
 };
 use nokv_raftstore::RequestContext;
+use slog::info;
 use tonic::Status;
 
 use super::answer::{answer, other_history};
@@ -331,13 +332,14 @@ pub(crate) async fn check_or_finish_txn<E: Engine>(
     // The store's client judges the lock again by the cluster's clock, which says nothing about a counter.
     let has_expired = !start_ts.is_counter() && start_ts.ttl_over(response.lock_ttl, Timestamp(request.current_ts));
     // A caller that may not write all keys of the lock has got an error instead of it.
-    let abandoned = response.lock_info.clone().filter(|lock| lock.use_async_commit && has_expired);
-    if let Some((client, lock)) = executor.client().zip(abandoned)
-        && client.with_deadline(FINISH_MAX).finish_locks(vec![lock]).await.is_ok()
-    {
-        return check_txn_status(executor, request).await;
+    let abandoned = response.lock_info.as_ref().filter(|lock| lock.use_async_commit && has_expired);
+    let Some((client, lock)) = executor.client().zip(abandoned) else { return Ok(response) };
+    let locks = vec![lock.clone()];
+    if let Err(error) = client.with_deadline(FINISH_MAX).finish_locks(locks).await {
+        info!(executor.log(), "failed to finish an abandoned async commit"; "start_ts" => start_ts.0, "why" => %error);
+        return Ok(response);
     }
-    Ok(response)
+    check_txn_status(executor, request).await
 }
 
 fn action(action: StatusAction) -> Action {

@@ -35,6 +35,7 @@
 //! | [`snapshot`] | a region's data on its way to a peer that lags too far: `head`, `source`, `chunk`, `sink` |
 //! | [`merge`] | two regions become one: the steps, and what travels between them; `fit`, `outcome` |
 //! | `admission` | which replicas a store may come to hold |
+//! | `strays` | replicas that have lost touch with their groups; with `peer/stray.rs` |
 //! | `store/` | a loop and its peers in three steps; `arrivals`, `changes`, `snapshots`, `merges`, `liveness`, `send` |
 //! | `apply/dispatcher.rs` | what a raft loop applies inline, and what its apply loop does |
 //! | `apply/action.rs` | what the apply loop does beside writing batches, and a start does again |
@@ -123,6 +124,7 @@ pub mod salvage;
 pub mod snapshot;
 pub mod split_keys;
 pub mod store;
+mod strays;
 mod take_over;
 pub mod time;
 mod waker;

@@ -102,6 +102,8 @@ pub struct ReadDelegate {
     short_of_room: AtomicBool,
     size: SizeGauge,
     hibernated: AtomicBool,
+    /// The replica has long been out of touch with its group.
+    stray: AtomicBool,
     /// A recovery has retired the replica: it only keeps its range taken.
     retired: AtomicBool,
     applied: AtomicU64,
@@ -131,6 +133,7 @@ impl ReadDelegate {
             short_of_room: AtomicBool::new(false),
             size: SizeGauge::default(),
             hibernated: AtomicBool::new(false),
+            stray: AtomicBool::new(false),
             retired: AtomicBool::new(false),
             applied: AtomicU64::new(0),
             written: AtomicU64::new(0),
@@ -280,6 +283,14 @@ impl ReadDelegate {
     /// Publishes whether the region is hibernated here, for status pages.
     pub fn set_hibernated(&self, hibernated: bool) {
         self.hibernated.store(hibernated, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_stray(&self, is_stray: bool) {
+        self.stray.store(is_stray, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_stray(&self) -> bool {
+        self.stray.load(Ordering::Relaxed)
     }
 
     /// Publishes which entry wrote data last, as far as is known; 0 adds nothing.

@@ -10,6 +10,7 @@
 //! | `removals.rs` | a voter is removed while the news of it is lost |
 //! | `repair.rs` | many regions get a new replica at once |
 //! | `scripts.rs` | the scripts of `testscripts/` |
+//! | `strays.rs` | a region leaves all stores that an absent replica knows |
 //! | `threads/` | stores on real threads |
 
 mod clocks;
@@ -23,4 +24,5 @@ mod recovery;
 mod removals;
 mod repair;
 mod scripts;
+mod strays;
 mod threads;

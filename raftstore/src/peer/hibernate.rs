@@ -66,6 +66,11 @@ impl Peer {
         false
     }
 
+    /// For how many ticks it has been hibernated; 0 if it is active.
+    pub(crate) fn hibernated_ticks(&self) -> usize {
+        self.hibernation.hibernated_ticks
+    }
+
     /// For how many ticks it has been hibernated without asking whether it still is a member.
     pub fn unsure_ticks(&self) -> usize {
         self.hibernation.unsure_ticks

@@ -8,7 +8,8 @@
 //! out), `applied`, `split`, `transfer`, `snapshot`, `members`, `heard`, `progress`, `destroy`, `safe_point`,
 //! `hibernate`; `merge` with `prepare_merge`, `commit_merge`, `rollback_merge` and `freeze`; `vouch` for changes of
 //! members; `deferred` and `delayed_apply` for what followers may have later; `parts`, `window` and `catch_up` for
-//! how much they are sent at once, and `room` for those whose disks are full; `compact` for the log.
+//! how much they are sent at once, and `room` for those whose disks are full; `compact` for the log; `stray` for
+//! a peer that has lost its group.
 
 mod applied;
 mod apply_progress;
@@ -42,6 +43,7 @@ mod senders;
 mod snapshot;
 mod split;
 mod step;
+mod stray;
 mod tick;
 mod transfer;
 mod vouch;
@@ -76,6 +78,7 @@ pub use members::tombstone_message;
 pub use ready::is_first_contact;
 pub use rollback_merge::TargetSeen;
 pub use step::Addressed;
+pub(crate) use stray::STRAY_TICKS;
 
 /// A replica.
 ///
@@ -96,6 +99,8 @@ pub struct Peer {
     written: WrittenState,
     election: ElectionTimer,
     senders: Senders,
+    /// Ticks since it knew a leader.
+    leaderless_ticks: usize,
     incoming: IncomingSnapshot,
     shelf: snapshot::Shelf,
     inactivity: heard::Inactivity,
@@ -188,6 +193,7 @@ impl Peer {
             reads: Reads::default(),
             delayed: delayed_apply::DelayedApply::default(),
             senders: Senders::default(),
+            leaderless_ticks: 0,
             incoming: IncomingSnapshot::default(),
             shelf: snapshot::Shelf::default(),
             inactivity: heard::Inactivity::default(),

@@ -23,6 +23,7 @@ impl Peer {
             return (false, Vec::new());
         }
         self.senders.tick();
+        self.tick_stray();
         self.incoming.tick();
         self.tick_election();
         self.widen_windows();

@@ -124,6 +124,13 @@ impl Store {
         }
     }
 
+    /// Has the peer of `region` ask `stores` whether it still is a member. It is not woken.
+    pub(crate) fn ask_stores(&mut self, region: RegionId, stores: &[StoreId]) {
+        if let Some(peer) = self.peers.get(&region) {
+            self.outbox.extend(peer.doubts_to(stores));
+        }
+    }
+
     /// Whether a peer of this id was removed from here.
     pub(super) fn has_tombstone(&self, region: RegionId, peer: PeerId) -> bool {
         self.context.delegates.tombstone(region).is_some_and(|tombstone| peer <= tombstone.peer)

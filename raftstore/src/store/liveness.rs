@@ -12,7 +12,7 @@ use nokv_transport::{RegionId, StoreId};
 use super::Store;
 use crate::RegionExt;
 use crate::log_sizes::LogPressure;
-use crate::peer::{Addressed, Peer};
+use crate::peer::{Addressed, Peer, STRAY_TICKS};
 
 /// No region has this id: a message for it is one store's word to another. (Not 0, by which the network knows what is
 /// malformed.)
@@ -61,6 +61,7 @@ impl Store {
         if self.liveness.ticks.is_multiple_of(SURVEY_TICKS) {
             self.survey();
             self.check_one_hibernated();
+            self.note_hibernated_strays();
         }
         if self.liveness.ticks.is_multiple_of(beat_ticks) {
             let words: Vec<_> = self.liveness.others.iter().map(|to| (*to, self.word_to(*to))).collect();
@@ -162,6 +163,20 @@ impl Store {
         let due = self.peers.values_mut().filter(|peer| peer.unsure_ticks() >= UNSURE_TICKS);
         let longest = due.max_by_key(|peer| peer.unsure_ticks());
         self.outbox.extend(longest.into_iter().flat_map(Peer::doubts_in_hibernation));
+    }
+
+    /// A hibernated replica expects no messages, so it is stray if the stores of all other members are silent.
+    fn note_hibernated_strays(&self) {
+        let is_silent = |member: &Member| {
+            let store = StoreId(member.store_id);
+            let mut loops = self.liveness.heard.range((store, 0)..=(store, u64::MAX));
+            loops.all(|(_, heard)| heard.missed_ticks >= STRAY_TICKS)
+        };
+        for peer in self.peers.values().filter(|peer| peer.hibernated_ticks() >= STRAY_TICKS) {
+            let members = &peer.region().peers;
+            let are_silent = members.iter().all(|member| member.id == peer.id().0 || is_silent(member));
+            peer.delegate().set_stray(members.len() > 1 && are_silent);
+        }
     }
 
     fn word_to(&self, to: StoreId) -> RaftMessage {

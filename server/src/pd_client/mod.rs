@@ -15,6 +15,7 @@
 //! * `version.rs`: the cluster version in the responses.
 //! * `copies.rs`: whether another node runs with a copy of this directory. `receipt.rs`: whether this is an old copy.
 //! * `lock_waits.rs`: transactions that wait, so that deadlocks across stores are found.
+//! * `strays.rs`: whom a replica that has lost its group should ask.
 //! * `ids.rs`: new ids for splits. `agreed.rs`: how far the safe point may rise.
 //!
 //! Invariant: a store follows no other cluster's placement, whoever answers at an address.
@@ -32,6 +33,7 @@ mod receipt;
 mod reporter;
 mod shutdown_notice;
 mod step_runner;
+mod strays;
 mod sync_times;
 mod version;
 
@@ -46,3 +48,4 @@ pub use operator_steps::{describe, execute};
 pub use reporter::StoreMachine;
 pub use reporter::{Reporter, StoreSelf, beat};
 pub use shutdown_notice::ShutdownNotice;
+pub(crate) use strays::check_strays;

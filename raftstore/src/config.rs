@@ -19,6 +19,7 @@ pub struct Config {
     /// Seed of the election timeouts; the node passes entropy, the simulator its own seed.
     pub seed: u64,
     /// Largest log entry in bytes; a bigger proposal is answered `RaftEntryTooLarge`. Default 8 MiB.
+    /// The steps of a restore or a standby have 512 KiB more.
     pub entry_bytes_max: usize,
     /// Proposals are put together into entries of about this many bytes. Default 256 KiB.
     pub entry_bytes_target: usize,

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use nokv_proto::kvrpcpb::{
-    ApiVersion, CommitRequest, Context, Mutation, PrewriteRequest, RawGetKeyTtlRequest, RawPutRequest,
+    ApiVersion, CommitRequest, Context, Mutation, PrewriteRequest, RawGetKeyTtlRequest, RawGetRequest, RawPutRequest,
     UnsafeDestroyRangeRequest,
 };
 use serde_json::Value;
@@ -55,6 +55,33 @@ async fn an_encrypted_backup_needs_its_key_and_raw_keys_keep_their_expiry() {
     assert_eq!(cluster.does("get secret"), "value\n");
     assert_eq!([raw_ttl(&cluster, lasting).await, raw_ttl(&cluster, short).await], [Some(0), None]);
     assert!((DAY_S / 2..=left).contains(&raw_ttl(&cluster, long).await.unwrap()));
+}
+
+#[tokio::test]
+async fn the_largest_value_that_a_store_accepts_is_restored() {
+    const ENTRY_BYTES_MAX: usize = 8 << 20;
+    let (certificates, backups) = (Certificates::new(), TempDir::new().unwrap());
+    let source = Cluster::start(&certificates, backups.path(), 1);
+    let (mut store, context) = source.only_region().await;
+    let put = |bytes: usize| RawPutRequest {
+        context: Some(context.clone()),
+        key: "large".into(),
+        value: vec![7_u8; bytes].into(),
+        ..Default::default()
+    };
+    let refused = store.raw_put(put(ENTRY_BYTES_MAX)).await.unwrap().into_inner();
+    let entry_bytes = refused.region_error.unwrap().raft_entry_too_large.unwrap().entry_size;
+    let largest = 2 * ENTRY_BYTES_MAX - usize::try_from(entry_bytes).unwrap();
+    assert_eq!(store.raw_put(put(largest)).await.unwrap().into_inner(), Default::default());
+    source.does("backup create");
+    drop(source);
+
+    let cluster = Cluster::start(&certificates, backups.path(), 1);
+    cluster.does("restore");
+    let (store, context) = cluster.only_region().await;
+    let request = RawGetRequest { context: Some(context), key: "large".into(), ..Default::default() };
+    let found = store.max_decoding_message_size(2 * ENTRY_BYTES_MAX).raw_get(request).await.unwrap().into_inner();
+    assert_eq!(found.value.len(), largest);
 }
 
 #[tokio::test]

@@ -8,8 +8,13 @@ use super::Peer;
 use crate::apply::InFlight;
 use crate::digests::proposed_entry;
 use crate::entry::{WRITE_HEADER_BYTES, begins_instructed_write, feature_of};
+use crate::marks::Instruction;
 use crate::request::{Proposal, Waiter};
 use crate::{MonotonicTime, RegionError, RegionExt};
+
+/// By so much a write with an instruction may exceed the limit of an entry. A restore or a standby must be able to
+/// repeat the largest write of a client: with the two bounds of its range, and with a longer key in both its records.
+const INSTRUCTION_ROOM_BYTES: usize = 512 << 10;
 
 impl Peer {
     /// Takes a proposal in, or returns an error to its waiter at once.
@@ -47,7 +52,8 @@ impl Peer {
             return Err(self.epoch_not_match());
         }
         let bytes = proposal.batch.encoded_bytes() + WRITE_HEADER_BYTES;
-        if bytes > self.config.entry_bytes_max {
+        let room = || Instruction::of(proposal.batch.as_slice()).map_or(0, |_| INSTRUCTION_ROOM_BYTES);
+        if bytes > self.config.entry_bytes_max && bytes - self.config.entry_bytes_max > room() {
             return Err(RegionError::RaftEntryTooLarge {
                 region: self.region_id(),
                 entry_bytes: bytes as u64,

@@ -34,8 +34,17 @@ impl Salvage {
     /// # Errors
     /// [`Error::Disk`](crate::Error::Disk).
     pub fn drop_range(&mut self, range: KeyRange<'_>, cause: &str) -> Result<()> {
+        self.drop_range_of(&Cf::DATA, range, cause)
+    }
+
+    /// The same in some column families only.
+    ///
+    /// # Errors
+    /// [`Error::Disk`](crate::Error::Disk).
+    #[doc(hidden)]
+    pub fn drop_range_of(&mut self, families: &[Cf], range: KeyRange<'_>, cause: &str) -> Result<()> {
         let (view, mut batch) = (self.engine.view(), WriteBatch::new());
-        for cf in Cf::DATA {
+        for &cf in families {
             let mut cursor = view.walk(cf, range)?;
             cursor.seek_to_first()?;
             while let Some(key) = cursor.key() {

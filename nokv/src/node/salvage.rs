@@ -15,6 +15,7 @@ use nokv_engine::{
 use nokv_placement::state::{RECORD_CF, State};
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::metapb::Region;
+use nokv_proto::nokvpb::RestoreJob;
 use nokv_proto::version::Version;
 use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
 use nokv_raftstore::records::{Liveness, RegionRecord};
@@ -46,6 +47,7 @@ const KEYSPACES_LOST: &str = "the names of keyspaces are lost; their keys are in
 const SALVAGED_KEYSPACES_MAX: usize = 1_000;
 const STANDBY_INCOMPLETE: &str = "the standby is incomplete; copy it again with `nokv replication start --overwrite`, \
                                   or make it writable with `nokv replication stop`";
+const RESTORE_UNFINISHED: &str = "its restore had not finished, so its keys were dropped; restore it again";
 const USERS_LOST: &str = "all users, roles and tokens are lost; access control is enabled, and only the node's own \
                           certificate has permissions";
 
@@ -81,7 +83,8 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     let mut replay = Replay::new(&salvage.records)?;
     replay_raft_log(from, &mut replay, salvage)?;
     for mark in replay.restoring() {
-        salvage.drop_range(mark.range(), "its restore had not finished, so its keys were dropped; restore it again")?;
+        let families = restored_families(state.as_ref().map(State::restore), mark.restore);
+        salvage.drop_range_of(&families, mark.range(), RESTORE_UNFINISHED)?;
     }
     let number = |kind| Some(u64::from_be_bytes(placement.get(RECORD_CF, &[kind]).ok()??.as_ref().try_into().ok()?));
     let (bound_ms, safe_point) = (number(TIMESTAMP_BOUND).unwrap_or(0), number(SAFE_POINT).unwrap_or(0));
@@ -134,6 +137,21 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     engine.close()?;
     note_rest(&directory)?;
     Ok(SalvagedNode { store: store.0, has_access_control: table.is_none_or(|table| table.enabled) })
+}
+
+/// The column families to which the restore with this id in its marks writes; all, if placement has lost that job.
+fn restored_families(last: Option<&RestoreJob>, mark_id: u64) -> Vec<Cf> {
+    // A job has one id for each of its three stages.
+    let job = last.filter(|job| (job.id..=job.id.saturating_add(2)).contains(&mark_id));
+    let Some(job) = job else { return Cf::DATA.to_vec() };
+    let is_restored = |cf: &Cf| {
+        job.mappings.iter().any(|mapping| match cf {
+            Cf::Raw => mapping.raw,
+            Cf::RawV2 => mapping.raw_v2,
+            _ => mapping.txn,
+        })
+    };
+    Cf::DATA.into_iter().filter(is_restored).collect()
 }
 
 /// Adds a record for each keyspace that has keys and none, so that no new keyspace gets its id.

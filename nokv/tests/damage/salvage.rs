@@ -74,3 +74,27 @@ fn a_new_keyspace_does_not_receive_the_keys_of_one_whose_name_is_lost() {
     let keyspaces = Suspect::start(&new, None, &[]).unwrap().ask(&["keyspace", "list"]).unwrap();
     assert!(keyspaces.contains("salvaged-1") && keyspaces.matches("salvaged-").count() == 1, "{keyspaces}");
 }
+
+#[test]
+fn the_unfinished_restore_of_a_prefix_costs_no_raw_keys() {
+    let folder = tempfile::tempdir().unwrap();
+    let [workdir, new, backups] = ["data", "new", "backups"].map(|name| folder.path().join(name));
+    let location = format!("file://{}", backups.display());
+    let node = Suspect::start(&workdir, None, &["--backup-location", location.as_str()]).unwrap();
+    let ask = |words: &str| node.ask(&words.split(' ').collect::<Vec<_>>());
+    ask("put old/1 first").unwrap();
+    ask("backup create --hold-for 1h").unwrap();
+    let full = fs::read_dir(backups.join("backups")).unwrap().next().unwrap().unwrap().path();
+    for words in ["put old/2 second", "backup create --incremental", "put --raw orders/7 kept"] {
+        ask(words).unwrap();
+    }
+    // The checks read only the newer file, so the restore begins, and stops at this one.
+    fs::read_dir(full.join("data")).unwrap().for_each(|file| fs::write(file.unwrap().path(), "").unwrap());
+    assert!(ask("restore --prefix old/ --as orders/").unwrap_err().contains("the restore is unfinished"));
+    node.stop();
+    let report = db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap();
+    assert!(report.contains("its restore had not finished") && !report.contains("raw keys"), "{report}");
+    let node = Suspect::start(&new, None, &[]).unwrap();
+    assert_eq!(node.ask(&["scan"]).unwrap(), "old/1\tfirst\nold/2\tsecond\n");
+    assert_eq!(node.ask(&["get", "--raw", "orders/7"]).unwrap(), "kept\n");
+}

@@ -78,7 +78,8 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
 
     assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
     assert_eq!(node.json(&["backup", "log", "start"])["start"], start, "it continues");
-    assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
+    let (code, _, said) = node.run(&["backup", "log", "stop"]);
+    assert!(code == 0 && said.contains("commits after the checkpoint are not in the log"), "{said}");
     let now = client.timestamp().await.unwrap();
     while client.collect_garbage(now).await.unwrap().safe_point < now {}
     refused(&node, &format!("backup log start --from {start}"), "safe point");

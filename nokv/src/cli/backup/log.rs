@@ -19,6 +19,8 @@ use crate::cli::moment::date_of;
 use crate::cli::region::args::ClusterArgs;
 
 pub(super) const NO_RAW_KEYS: &str = "raw keys are not in the log; they are restored as of the last backup";
+const NO_LATER_COMMITS: &str =
+    "commits after the checkpoint are not in the log; to save them, run `nokv backup create`";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -122,6 +124,7 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
             "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`\n\
              note: {NO_RAW_KEYS}"
         )),
+        LogCommand::Stop(_) => answer.with_note(NO_LATER_COMMITS.to_owned()),
         LogCommand::Status(_) if task.stopped || !error.is_empty() => answer.with_exit(Exit::Error),
         LogCommand::Status(_) if task.last_break_ts != 0 => answer.with_note(break_note(&task)),
         _ => answer,

@@ -6,7 +6,9 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use nokv_embedded::Db;
 use nokv_proto::kvrpcpb::{CommitRequest, Context, Mutation, Op, PrewriteRequest};
 use nokv_proto::pdpb::{GetRegionRequest, TsoRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
@@ -58,6 +60,23 @@ fn a_programs_directory_is_read_written_and_copied() {
     assert_eq!(says(&other, &["scan"]), "apple\tred\npear\tgreen\n");
     assert!(says(&other, &["check"]).starts_with("2 keys"));
     assert!(says(&other, &["stats", "--json"]).contains("\"kind\":\"embedded\""));
+}
+
+#[test]
+fn commands_keep_the_history_of_a_program() {
+    let folder = TempDir::new().unwrap();
+    let [dir, copy] = ["data", "copy"].map(|name| folder.path().join(name));
+    let program = Db::builder(&dir).history(Duration::from_secs(86_400)).open().unwrap();
+    let then = program.put("apple", "green").unwrap();
+    program.put("apple", "red").unwrap();
+    program.close().unwrap();
+    says(&dir, &["put", "pear", "green"]);
+    says(&dir, &["delete", "apple"]);
+    says(&dir, &["checkpoint", copy.to_str().unwrap()]);
+    for path in [dir, copy] {
+        let reader = Db::open_read_only(path).unwrap();
+        assert_eq!(reader.snapshot_at(then).unwrap().get("apple").unwrap().unwrap(), "green");
+    }
 }
 
 #[test]

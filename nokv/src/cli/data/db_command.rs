@@ -4,6 +4,7 @@
 use std::fs::DirEntry;
 use std::io::{self, Seek as _, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -291,7 +292,8 @@ fn to_write(dir: &Path, what: &str) -> Result<Db, Failure> {
     if is_used(dir) {
         Opened::to_read(dir)?.program(what)?;
     }
-    Ok(Db::open(dir)?)
+    // Only the program knows how much history it keeps, so garbage collection is left to it.
+    Ok(Db::builder(dir).history(Duration::MAX).open()?)
 }
 
 fn write(dir: &Path, json: bool, change: impl FnOnce(&Db) -> Result<Timestamp, Error>) -> Result<Answer, Failure> {

@@ -80,6 +80,20 @@ fn commands_keep_the_history_of_a_program() {
 }
 
 #[test]
+fn a_checkpoint_and_a_deletion_need_an_existing_database() {
+    let folder = TempDir::new().unwrap();
+    let [missing, empty, copy] = ["missing", "empty", "copy"].map(|name| folder.path().join(name));
+    fs::create_dir(&empty).unwrap();
+    for dir in [&missing, &empty] {
+        for words in [["checkpoint", copy.to_str().unwrap()], ["delete", "apple"]] {
+            let (code, _, error) = db(dir, &words);
+            assert!(code == 1 && error.contains("not a NoKV database"), "{words:?}: {code} {error}");
+        }
+    }
+    assert!(!missing.exists() && !copy.exists() && files(&empty).is_empty());
+}
+
+#[test]
 fn a_stopped_nodes_directory_is_read_and_stays_as_it_is() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off"]);

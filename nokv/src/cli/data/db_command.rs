@@ -120,11 +120,11 @@ pub(crate) fn run(args: &DbArgs) -> Result<Answer, Failure> {
         DbCommand::Scan { start, end, limit } => scan(&to_read()?, (start, end), *limit as usize, args.json),
         DbCommand::Put { key, value } => {
             let key = definite(key)?;
-            write(dir, args.json, |db| db.put(&key, value.clone().into_bytes()))
+            write(to_fill(dir, "writing")?, args.json, |db| db.put(&key, value.clone().into_bytes()))
         }
         DbCommand::Delete { key } => {
             let key = definite(key)?;
-            write(dir, args.json, |db| db.delete(&key))
+            write(to_write(dir, "writing")?, args.json, |db| db.delete(&key))
         }
         DbCommand::Stats => stats(&to_read()?, args.json),
         DbCommand::Check => check(&Opened::to_read(dir)?, dir, args),
@@ -166,7 +166,7 @@ fn import(dir: &Path, path: &Path, options: &FileArgs, consent: ConsentArgs, jso
             return Ok(answer);
         }
     }
-    let db = to_write(dir, "import")?;
+    let db = to_fill(dir, "import")?;
     let mut records = Records::counting_repeats(file, options);
     let pairs = db.import(as_export(&mut records)).map_err(|error| match error {
         Error::Stream(cause) => invalid_input(cause),
@@ -287,17 +287,23 @@ fn is_used(dir: &Path) -> bool {
     dir.read_dir().is_ok_and(|mut files| files.any(counts))
 }
 
-/// Opens a program's directory to write. One that is there is only read until it is known to be one.
+/// Opens a program's directory to write. It is only read until it is known to be one.
 fn to_write(dir: &Path, what: &str) -> Result<Db, Failure> {
-    if is_used(dir) {
-        Opened::to_read(dir)?.program(what)?;
-    }
+    Opened::to_read(dir)?.program(what)?;
+    open_program(dir)
+}
+
+/// The same, but a missing or empty directory becomes a new database.
+fn to_fill(dir: &Path, what: &str) -> Result<Db, Failure> {
+    if is_used(dir) { to_write(dir, what) } else { open_program(dir) }
+}
+
+fn open_program(dir: &Path) -> Result<Db, Failure> {
     // Only the program knows how much history it keeps, so garbage collection is left to it.
     Ok(Db::builder(dir).history(Duration::MAX).open()?)
 }
 
-fn write(dir: &Path, json: bool, change: impl FnOnce(&Db) -> Result<Timestamp, Error>) -> Result<Answer, Failure> {
-    let db = to_write(dir, "writing")?;
+fn write(db: Db, json: bool, change: impl FnOnce(&Db) -> Result<Timestamp, Error>) -> Result<Answer, Failure> {
     let commit_ts = change(&db)?;
     db.close()?;
     Ok(done(json, &json!({ "commit_ts": commit_ts.0 }), format!("committed at {commit_ts}")))

@@ -11,6 +11,8 @@ use crate::{Db, Error, Result};
 
 /// Interval over which the engine judges whether the store is idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The reserved key of [`nokv_engine::raft_keys`], which no record has.
+const UNUSED_KEY: &[u8] = &[0];
 
 impl Db {
     /// The last step of opening to write. Small files are merged here and not in the background, since the programs
@@ -40,9 +42,31 @@ impl Db {
             self.store().engine.compact(cf, KeyRange::new(&start, &end));
         }
         // Whether it failed shows with the next write: then the engine takes none any more.
+        // This one changes nothing, so it needs no order with commits.
         let mut batch = WriteBatch::new();
-        self.store().committer.lock().times.record.put(&mut batch);
+        batch.delete(Cf::Raft, UNUSED_KEY);
         self.store().engine.write(&batch, true)?;
         self.persist()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_engine::EmbeddedRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_compaction_does_not_overwrite_the_bound_of_a_concurrent_commit() {
+        let folder = tempfile::tempdir().unwrap();
+        let db = Db::open(folder.path()).unwrap();
+        db.stop_background_work();
+        // What such a commit writes after the compaction has last held the lock of the committer.
+        let record = EmbeddedRecord { bound_ms: 7, ..EmbeddedRecord::default() };
+        let mut batch = WriteBatch::new();
+        record.put(&mut batch);
+        db.store().engine.write(&batch, true).unwrap();
+        db.compact::<&str>(..).unwrap();
+        assert_eq!(EmbeddedRecord::load(&db.store().engine).unwrap(), Some(record));
     }
 }

@@ -39,7 +39,8 @@ pub struct Stats {
     /// Approximate size of all versions in the directory's tables, in bytes. What was written last is still in the
     /// log, so a new store shows 0 for some megabytes.
     pub bytes: u64,
-    /// The error that stopped background work; old versions are not removed until the store is reopened.
+    /// The first damage or disk error that a commit or background work has met. Garbage collection and expiry stop at
+    /// one until the store is reopened; periodic syncs go on.
     pub failure: Option<Error>,
 }
 

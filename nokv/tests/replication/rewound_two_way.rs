@@ -159,3 +159,20 @@ async fn a_deleted_key_waits_for_the_operator_if_neither_site_has_a_receipt() {
     assert!(!in_space(&west.node, "scan").contains('1'));
     replicator.logs("key \"a\" is not replicated");
 }
+
+#[test]
+fn a_replicator_that_names_a_fenced_cluster_orders_no_comparison() {
+    let [west, east, spare] = [(); 3].map(|()| Cluster::start(&[]));
+    west.node.does(&["two-way", "create", "carts", "--peer-addr", &east.node.address]);
+    between(&west.node, &east.node, "two-way run carts").logs("compared all keys");
+    between(&east.node, &spare.node, "replication start").prints("streaming");
+    assert_eq!(spare.node.json(&["replication", "promote", "--accept-loss", "--timeout", "60"])["fenced"], true);
+    let status = || west.node.json(&["two-way", "status", "carts", "--peer-addr", &spare.node.address]);
+    let replicator = between(&west.node, &spare.node, "two-way run carts");
+    replicator.logs(&format!("compared all keys of {}", west.node.address));
+    until("the position is stored", || status()["clusters"][0]["state"] == "following");
+    drop(replicator);
+
+    between(&west.node, &east.node, "two-way run carts").logs("retrying");
+    assert_eq!(status()["clusters"][0]["state"], "following");
+}

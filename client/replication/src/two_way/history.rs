@@ -77,6 +77,8 @@ impl Past {
             {
                 return Ok((if has_histories { past } else { Past { receipts: [None, None], ..past } }, [one, other]));
             }
+            // A replicator that still names a former primary would restart the comparison of another at every attempt.
+            Box::pin(second.cluster.require_writable(second.records.pairing_key())).await?;
             // A receipt is the evidence, so it is renewed only once the other cluster has its order.
             // The order replaces the position, so a receipt without histories keeps what that has shown.
             let doubted = doubted_without_receipt(&stored, &seen);

@@ -112,3 +112,23 @@ fn a_standby_does_not_give_out_the_next_keyspace_id_of_its_primary() {
     let id = |site: &Cluster, name| json(&site.command(&format!("keyspace create {name}")))["id"].clone();
     assert_ne!(id(&west, "sandbox"), id(&east, "payroll"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_user_or_role_that_is_created_again_inherits_nothing_on_the_standby() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    for command in ["user create ann", "role create staff"] {
+        does(&east.command(command));
+    }
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    for command in ["token create ann --name local", "user create guest --role staff"] {
+        does(&west.command(command));
+    }
+    for command in ["user drop ann", "user create ann", "role drop staff", "role create staff"] {
+        does(&east.command(command));
+    }
+    let _replicator = spawn(&east.with(&west, "run"));
+    west.catches_up_with(&east).await;
+    let table = west.client.access_table().await.unwrap();
+    assert_eq!((table.users.len(), table.tokens.len()), (2, 0));
+    assert!(table.users.iter().all(|user| user.roles.is_empty()));
+}

@@ -14,8 +14,14 @@ use crate::state::records::Kind;
 /// Spaces, accounts and Redis databases lie behind this prefix, a byte for their kind, and their id.
 const SPACES: &[u8] = b"\xffNK";
 
+/// `dropped`: what the primary has removed since the last merge. If it has that name again, it is another user or role.
 /// `is_erased`: the keys for which `own` was made are gone. `None` if an entry is invalid.
-pub(super) fn merge(own: &MetadataEntries, primary: &MetadataEntries, is_erased: bool) -> Option<MetadataEntries> {
+pub(super) fn merge(
+    own: &MetadataEntries,
+    primary: &MetadataEntries,
+    dropped: &BTreeSet<Bytes>,
+    is_erased: bool,
+) -> Option<MetadataEntries> {
     let ((mut table, mut keyspaces), (theirs, their_keyspaces)) = (own.decode()?, primary.decode()?);
     let names: BTreeSet<_> = their_keyspaces.iter().map(|it| &it.name).collect();
     let token_names: BTreeSet<_> = theirs.tokens.iter().map(|it| &it.name).collect();
@@ -32,7 +38,10 @@ pub(super) fn merge(own: &MetadataEntries, primary: &MetadataEntries, is_erased:
         _ => is_erased && grant.start.strip_prefix(SPACES).is_some_and(|rest| rest.len() > 1),
     });
     let kept = MetadataEntries::of(&table, []);
-    let exists = |kind, name: &str| [&kept, primary].iter().any(|it| it.0.contains_key(&key(kind, name)));
+    let exists = |kind, name: &str| {
+        let wanted = key(kind, name);
+        !dropped.contains(&wanted) && [&kept, primary].iter().any(|it| it.0.contains_key(&wanted))
+    };
     table.users.iter_mut().for_each(|user| user.roles.retain(|role| role == ROOT || exists(Kind::Role, role)));
     table.tokens.retain(|token| exists(Kind::User, &token.user));
     for token in table.tokens.iter_mut().filter(|token| token_names.contains(&token.name)) {

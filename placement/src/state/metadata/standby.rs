@@ -10,7 +10,7 @@ use nokv_proto::accesspb::AccessTable;
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::keyspacepb::KeyspaceMeta;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
-use nokv_proto::nokvpb::{ApplyMetadataRequest, ApplyMetadataResponse, Metadata, MetadataSnapshot, ReplicationRecord};
+use nokv_proto::nokvpb::{ApplyMetadataRequest, ApplyMetadataResponse, MetadataSnapshot, ReplicationRecord};
 use nokv_proto::version::Feature;
 use prost::Message;
 
@@ -86,8 +86,10 @@ impl State {
             return Err(format!("the other cluster has access control, and this one cannot enable it: {why}"));
         }
         let old = self.metadata_at(u64::MAX);
-        let own = self.own_entries(old.clone(), &received, metadata, snapshot, caller);
-        let mut new = merge(&own, &primary, received.is_erased).ok_or(INVALID)?;
+        let removals = metadata.changes.iter().filter(|it| it.value.is_none() && it.timestamp > received.timestamp);
+        let dropped: BTreeSet<Bytes> = removals.map(|it| it.key.clone()).collect();
+        let own = self.own_entries(old.clone(), &received, &dropped, snapshot, caller);
+        let mut new = merge(&own, &primary, &dropped, received.is_erased).ok_or(INVALID)?;
         response.differences = old.differences(&new).map(describe).collect();
         response.own = new.0.iter().filter(|(key, _)| !primary.0.contains_key(*key)).map(describe).collect();
         let name_there = |id: u32| {
@@ -124,13 +126,12 @@ impl State {
         &self,
         mut all: MetadataEntries,
         received: &Received,
-        metadata: &Metadata,
+        dropped: &BTreeSet<Bytes>,
         snapshot: &MetadataSnapshot,
         caller: &Caller,
     ) -> MetadataEntries {
         let sent = received.sent.iter().filter(|_| snapshot.received_from == self.cluster_id());
-        let dropped = metadata.changes.iter().filter(|it| it.value.is_none() && it.timestamp > received.timestamp);
-        for key in received.keys.iter().chain(sent).chain(&snapshot.revoked).chain(dropped.map(|it| &it.key)) {
+        for key in received.keys.iter().chain(sent).chain(&snapshot.revoked).chain(dropped) {
             all.0.remove(key);
         }
         if !received.late.is_empty() {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::database::Database;
 use crate::directory::beside;
 use crate::space::AccountId;
+use crate::summary::Section;
 
 /// Beginning of their keys, which no name has.
 const SWEEPER: u8 = 0xfe;
@@ -30,6 +31,12 @@ impl Sweeper {
     /// The key of a lease in the same format, whose holder asks the Redis writers of `account` to pause.
     pub fn pause_key(account: AccountId) -> Bytes {
         beside(account, &[SWEEPER, 0])
+    }
+
+    /// True for a lease, a count or a summary, in any account.
+    #[doc(hidden)]
+    pub fn owns(key: &Bytes) -> bool {
+        key.starts_with(&beside(AccountId::of_key(key), &[SWEEPER])) || Section::space_of(key).is_some()
     }
 
     /// The record.

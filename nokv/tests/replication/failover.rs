@@ -2,6 +2,7 @@
 //! What the standby had not received is saved, and lost on both clusters until it is replayed.
 
 use nokv_client::{ErrorCode, Timestamp};
+use nokv_spaces::{AccountId, Database, Section, SpaceId, Sweeper};
 
 use super::clusters::{Cluster, does, ends, json, refuses, spawn};
 
@@ -98,4 +99,19 @@ async fn a_drill_spares_the_primary_and_a_rejoin_saves_what_it_discards() {
     assert_eq!(Vec::from_iter(found.into_values()), [b"west".to_vec(), vec![7; 3_000]]);
     assert_eq!(west.client.space("carts").await.unwrap().get("ann").await.unwrap().unwrap(), "3");
     assert_eq!(redis(&west, "HGET hash f;SCARD set;SISMEMBER set c"), "$1 1 :1 :0 +OK ");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_records_of_expiry_sweeps_are_neither_saved_nor_conflicts() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    let database = Database::of(AccountId(7), SpaceId(1));
+    let [head, slices] = Section::keys(Database::new(SpaceId(1)).space(), b"id");
+    for key in [head, slices, Sweeper::count_key(database), "orders/1".into()] {
+        east.client.put(key, "v").await.unwrap();
+    }
+    does(&west.command("replication promote --accept-loss"));
+    let file = east.data.path().join("saved").display().to_string();
+    assert_eq!(json(&east.with(&west, &format!("rejoin --accept-loss --save {file}")))["saved_keys"], 1);
+    assert_eq!(json(&west.command(&format!("replication replay {file}")))["written"], 1);
 }

@@ -168,7 +168,7 @@ pub(super) fn changed(
     limit: usize,
     with_values: bool,
 ) -> Result<Changed> {
-    let (mut keys, of_sweeper) = (Keys::new(view.walk(Cf::Write, range)?)?, Sweeper::lease_key());
+    let mut keys = Keys::new(view.walk(Cf::Write, range)?)?;
     let (mut changed, mut bytes) = (Changed::default(), 0);
     for _ in 0..limit {
         let Some(key) = keys.key()?.filter(|_| bytes < STEP_BYTES) else { break };
@@ -181,7 +181,7 @@ pub(super) fn changed(
         };
         let (older, user_key) = (keys.take(&key, since)?, Bytes::from(key.decode()?));
         let is_old = newest.commit_ts <= since;
-        if user_key.starts_with(&of_sweeper) || (is_old || since == Timestamp::ZERO) && !newest.is_put()? {
+        if Sweeper::owns(&user_key) || (is_old || since == Timestamp::ZERO) && !newest.is_put()? {
             continue;
         }
         let previous = if is_old { Some(&newest) } else { older.as_ref() };

@@ -55,6 +55,30 @@ fn scripts_are_one_transaction_and_known_to_all_gateways() {
 }
 
 #[test]
+fn a_stopped_script_discards_its_whole_transaction() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    connection.expect(&[
+        ("MSET alice 100 bob 0", "+OK"),
+        ("MULTI", "+OK"),
+        ("DECRBY alice 10", "+QUEUED"),
+        ("EVAL \"redis.call('INCRBY', 'bob', 10) return #('x'):rep(1e6):rep(100)\" 0", "+QUEUED"),
+    ]);
+    let refused = connection.ask("EXEC");
+    assert!(refused.starts_with("-EXECABORT") && refused.ends_with("nothing was written"), "{refused}");
+    connection.expect(&[
+        ("MGET alice bob", "[100 0]"),
+        // As in Redis, a script's own error discards nothing.
+        ("MULTI", "+OK"),
+        ("DECRBY alice 10", "+QUEUED"),
+        ("EVAL \"return redis.error_reply('ERR no')\" 0", "+QUEUED"),
+        ("EXEC", "[:90 -ERR no]"),
+    ]);
+}
+
+#[test]
 fn each_script_has_a_time_of_its_own() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off"]);

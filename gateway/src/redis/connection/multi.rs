@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use nokv_client::{Client, Refusal, Result, Timestamp, Versioned};
+use nokv_client::{Client, Error, Refusal, Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
 use super::serve::Shared;
+use crate::redis::commands::scripts::STOPPED_SCRIPT;
 use crate::redis::commands::table::Command;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
@@ -101,9 +102,15 @@ impl Shared {
         let all = calls.iter().flat_map(Call::keys).chain(watched.iter().map(|watched| watched.key.clone()));
         let keys: BTreeSet<Key> = all.filter(|_| calls.iter().any(|call| call.command.writes())).collect();
         let turns = KeyLocks::take(self, keys, self.deadline()).await.ok_or_else(waited_too_long)?;
-        let outcome = self.transact_watched(Batch { watched, ..Batch::of(calls) }).await;
+        let outcome = self.transact_watched(Batch { watched, is_block: true, ..Batch::of(calls) }).await;
         drop(turns);
-        outcome.map_err(|error| self.failed(&error))
+        outcome.map_err(|error| match &error {
+            Error::Refused { address, reason } if address == STOPPED_SCRIPT => {
+                let reason = reason.trim_start_matches("ERR ");
+                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+            }
+            _ => self.failed(&error),
+        })
     }
 }
 

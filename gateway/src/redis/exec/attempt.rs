@@ -38,6 +38,8 @@ pub(crate) struct Attempt<'s> {
     is_independent: bool,
     /// It is never committed, so it needs no database to exist.
     pub(crate) is_rehearsal: bool,
+    /// See [`super::transact::Batch::is_block`].
+    pub(crate) is_block: bool,
     pub(crate) reads_ranges: bool,
     /// See [`Serializable::first_expiry_ms`]. Set by the commit.
     pub(crate) first_expiry_ms: Option<u64>,
@@ -54,6 +56,7 @@ impl<'s> Attempt<'s> {
             strategy: Strategy::default(),
             is_independent: false,
             is_rehearsal: false,
+            is_block: false,
             reads_ranges: false,
             first_expiry_ms: None,
         }

@@ -21,13 +21,15 @@ pub(crate) struct Batch<'a> {
     /// Each command uses one key, and commands on different keys may take effect in any order. One that only reads
     /// then takes effect at the start timestamp, and needs no validation.
     pub(crate) is_independent: bool,
+    /// The commands of `MULTI`: if the gateway has to stop a script among them, none takes effect.
+    pub(crate) is_block: bool,
     pub(crate) attempts_max: u32,
 }
 
 impl<'a> Batch<'a> {
     /// Commands that take effect in order, retried until the deadline.
     pub(crate) fn of(calls: &'a [Call]) -> Self {
-        Self { calls, watched: &[], is_independent: false, attempts_max: u32::MAX }
+        Self { calls, watched: &[], is_independent: false, is_block: false, attempts_max: u32::MAX }
     }
 
     /// Commands of different connections.
@@ -62,6 +64,7 @@ impl Shared {
             // Without writes there is no conflict to avoid, and the user may not be permitted to lock.
             let strategy = Some(contention.next_attempt()).filter(|_| writes).unwrap_or_default();
             let mut attempt = Attempt::of_transaction(self, strategy, batch.is_independent).await?;
+            attempt.is_block = batch.is_block;
             let run = async {
                 if strategy.takes_locks() {
                     Box::pin(attempt.lock_first(batch.keys().chain(used.iter().cloned()).collect())).await?;

@@ -487,9 +487,35 @@ fn a_write_during_the_deletion_of_its_account_is_refused_or_kept() {
         until("the record is deleted", || client.get(Directory::ACCOUNTS.key("shop")).unwrap().is_none());
         (redis.line("SET key 2"), deletion.join().unwrap())
     });
-    assert_eq!(status, if reply.starts_with("+OK") { 409 } else { 204 }, "{reply}");
+    if !reply.starts_with("-UNDETERMINED") {
+        assert_eq!(status, if reply.starts_with("+OK") { 409 } else { 204 }, "{reply}");
+    }
     redis.run("AUTH shop anything");
     assert_eq!(redis.run("GET key") == "2", status == 409);
+}
+
+#[test]
+fn a_write_that_outlasts_the_deletion_of_its_account_is_not_acknowledged() {
+    let served = start();
+    let mut redis = Redis::to(&served.gateways[1]);
+    redis.run("AUTH shop anything");
+    redis.run("SET key 1");
+    redis.run("DEL key");
+    let slow_write = |key| ["EVAL", "redis.call('SET', KEYS[1], 2) while os.clock() < 3.5 do end return 1", "1", key];
+    let mut in_block = Redis::to(&served.gateways[1]);
+    in_block.run("AUTH shop anything");
+    in_block.run("MULTI");
+    in_block.send(slow_write("other"));
+    in_block.0.read_line(&mut String::new()).unwrap();
+    in_block.send(["EXEC"]);
+    redis.send(slow_write("key"));
+    let status = served.ask("DELETE", "/accounts/shop", &[], "").status;
+    for mut connection in [redis, in_block] {
+        let mut reply = String::new();
+        connection.0.read_line(&mut reply).unwrap();
+        // A null would tell the client that it may repeat the block.
+        assert!(status == 409 && reply != "*-1\r\n" || reply.starts_with('-'), "{status}: {reply}");
+    }
 }
 
 #[test]

@@ -222,7 +222,7 @@ impl Connection {
                 let reply = |known: Option<Reply>| known.or_else(|| outcomes.next()).unwrap_or(Reply::Nil);
                 Reply::Array(replies.into_iter().map(reply).collect())
             }
-            Ok(_) => Reply::NilArray,
+            Ok(other) => other.unwrap_or(Reply::NilArray),
             Err(failed) => failed,
         }
     }

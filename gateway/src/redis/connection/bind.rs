@@ -13,6 +13,9 @@ use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::protocol::reply::Reply;
 
+const ACCOUNT_IN_DOUBT: &str =
+    "UNDETERMINED the account may have been deleted during the command; authenticate and read before writing again";
+
 /// How commands run.
 pub(crate) enum Group<'w> {
     /// In order, with a reply for each.
@@ -71,7 +74,7 @@ impl Connection {
                 }
             }
         }
-        let replies = match (group, &*calls) {
+        let mut replies = match (group, &*calls) {
             (Group::Range(range), [call]) => vec![Box::pin(self.run_range(*range, call)).await],
             (Group::Exec(watched), calls) => vec![match Box::pin(shared.run_exactly(calls, watched)).await? {
                 Some(replies) => Reply::Array(replies),
@@ -79,6 +82,9 @@ impl Connection {
             }],
             (_, calls) => Budget::new().run(shared.run(calls)).await,
         };
+        if calls.iter().any(|call| call.command.writes()) {
+            shared.confirm_account(&mut replies).await;
+        }
         if replies.last().is_some_and(Reply::ends_pipeline) {
             return Ok(Some(replies));
         }
@@ -87,6 +93,16 @@ impl Connection {
 }
 
 impl Shared {
+    /// The deletion of an account waits only as long as a login is trusted. A write that ends later may be discarded
+    /// with the account, so it is acknowledged only if the account still exists.
+    async fn confirm_account(&self, replies: &mut [Reply]) {
+        if replies.iter().any(acknowledges) && self.check_login().await.is_err() {
+            for reply in replies.iter_mut().filter(|reply| acknowledges(reply)) {
+                *reply = Reply::error(ACCOUNT_IN_DOUBT);
+            }
+        }
+    }
+
     /// No database is ever dropped, so one that is absent now was absent all the while.
     async fn are_absent(&self, numbers: Vec<usize>) -> Result<bool, Reply> {
         for number in numbers {
@@ -142,4 +158,9 @@ impl Shared {
         }
         Ok(database)
     }
+}
+
+/// False for errors, and for an `EXEC` or a blocking command that did nothing.
+fn acknowledges(reply: &Reply) -> bool {
+    !matches!(reply, Reply::Error(_) | Reply::OverBudget | Reply::HistoryEnded | Reply::NilArray)
 }

@@ -290,9 +290,10 @@ impl Shared {
         if login.seen.lock().is_some_and(|seen| seen.elapsed() < WAITS.trusted) {
             return Ok(());
         }
+        let asked = Instant::now();
         match Box::pin(find(self.gateway.client(), &login.account)).await {
             Ok(found) if found == Some(login.id) => {
-                *login.seen.lock() = Some(Instant::now());
+                *login.seen.lock() = Some(asked);
                 Ok(())
             }
             Err(KvError::Client(error)) if !is_forbidden(&error) => Err(self.failed(&error)),

@@ -1,12 +1,15 @@
 //! What NoKV's client in Go sends, and what it reads in the answers: its own messages over loopback, with nothing of
 //! the server called directly.
 
+use nokv_proto::pb::pd_client::PdClient;
 use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::pb::{self, mutation::Op};
+use tempfile::TempDir;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use super::rig::{Rig, TTL_MS, key, ms};
+use crate::harness::{Node, until_async};
 
 const NOW: u64 = 1_790_000_000_000;
 
@@ -147,4 +150,25 @@ async fn what_is_not_served_is_refused_and_what_exists_is_said() {
     assert!(regions.iter().any(|region| region.start_key.is_empty() && region.end_key == "m"), "{regions:?}");
     drop(client);
     rig.stop().await;
+}
+
+#[tokio::test]
+async fn regions_that_are_split_among_raw_keys_have_user_keys_for_bounds() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off", "--region-max-mib", "1", "--region-min-mib", "0"]);
+    let writer = node.client();
+    for number in 0..30 {
+        writer.raw_put(format!("raw/user/{number:04}"), vec![b'x'; 60_000]).await.unwrap();
+    }
+    let mut placement = PdClient::connect(format!("http://{}", node.address)).await.unwrap();
+    // No encoded key lies between these raw keys, and "raw/user" is the first one behind them.
+    for (name, start, end) in [("", "", "raw/user"), ("alfa", "", "raw/user"), ("raw/user", "raw/user", "")] {
+        let region = until_async("placement knows the split", async || {
+            let request = pb::GetRegionByKeyRequest { key: key(name) };
+            let found = placement.get_region_by_key(request).await.unwrap().into_inner().region;
+            found.filter(|region| region.start_key != region.end_key).ok_or("not split")
+        })
+        .await;
+        assert_eq!((region.start_key, region.end_key), (key(start), key(end)), "{name}");
+    }
 }

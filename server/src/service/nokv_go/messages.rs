@@ -193,20 +193,21 @@ fn peer(peer: metapb::Peer) -> pb::RegionPeer {
     pb::RegionPeer { store_id: peer.store_id, peer_id: peer.id }
 }
 
-/// A region with its leader first, which is where the client asks first. `None` if a bound is no user key: the client
-/// could not compare its keys with it.
+/// A region with its leader first, which is where the client asks first. A bound among raw keys becomes the first
+/// user key behind it. `None` if no user key lies in the region.
 pub(crate) fn region(region: metapb::Region, leader: Option<metapb::Peer>) -> Option<pb::RegionMeta> {
-    let bound = |encoded: &[u8]| match encoded {
-        [] => Some(Bytes::new()),
-        _ => Key::decode_encoded(encoded).ok().map(Bytes::from),
-    };
+    let start_key = Bytes::from(Key::first_from(&region.start_key));
+    let end_key = Bytes::from(Key::first_from(&region.end_key));
+    if !region.end_key.is_empty() && start_key >= end_key {
+        return None;
+    }
     let epoch = region.region_epoch.unwrap_or_default();
     let mut peers: Vec<_> = region.peers.into_iter().map(peer).collect();
     peers.sort_by_key(|peer| leader.is_none_or(|leader| leader.id != peer.peer_id));
     Some(pb::RegionMeta {
         id: region.id,
-        start_key: bound(&region.start_key)?,
-        end_key: bound(&region.end_key)?,
+        start_key,
+        end_key,
         epoch_version: epoch.version,
         epoch_conf_version: epoch.conf_ver,
         peers,

@@ -34,8 +34,7 @@ impl Pd for GoPlacementService {
         &self,
         request: Request<pb::GetRegionByKeyRequest>,
     ) -> Answered<pb::GetRegionByKeyResponse> {
-        let key = request.into_inner().key;
-        let region_key = if key.is_empty() { key.clone() } else { Key::encode(&key).into_encoded() };
+        let region_key = Key::encode(&request.into_inner().key).into_encoded();
         let found = self.link.ask(|leader| {
             let request = GetRegionRequest {
                 header: Some(leader.header()),
@@ -45,16 +44,10 @@ impl Pd for GoPlacementService {
             async move { leader.client().get_region(request).await }
         });
         let found = found.await?;
-        let Some(region) = found.region else {
-            return Ok(Response::new(pb::GetRegionByKeyResponse { region: None, not_found: true }));
-        };
-        let id = region.id;
-        let region = messages::region(region, found.leader).ok_or_else(|| {
-            let text =
-                format!("region {id} was split at a key of the plain (raw) key space, which this client cannot read");
-            Status::failed_precondition(text)
-        })?;
-        Ok(Response::new(pb::GetRegionByKeyResponse { region: Some(region), not_found: false }))
+        let leader = found.leader;
+        let region = found.region.and_then(|region| messages::region(region, leader));
+        let not_found = region.is_none();
+        Ok(Response::new(pb::GetRegionByKeyResponse { region, not_found }))
     }
 
     async fn alloc_id(&self, request: Request<pb::AllocIdRequest>) -> Answered<pb::AllocIdResponse> {

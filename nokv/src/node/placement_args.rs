@@ -33,9 +33,9 @@ pub(super) struct PlacementArgs {
     /// All stores of a new cluster, including this one; must be the same on each of them
     #[arg(long, value_name = "ID=HOST:PORT", value_delimiter = ',', conflicts_with = "config")]
     initial_cluster: Vec<PeerFlag>,
-    /// Location label of this store, such as zone=east or host=a7; may be repeated
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = label)]
-    labels: Vec<StoreLabel>,
+    /// Location label of this store, such as zone=east or host=a7; may be repeated, or separated by commas
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = labels)]
+    labels: Vec<Labels>,
     /// Labels across which a region's replicas are spread, most significant first, such as zone,host. New clusters only
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     location_labels: Vec<String>,
@@ -71,6 +71,10 @@ pub(super) struct PlacementArgs {
     move_pause: Option<u64>,
 }
 
+/// One value of `--label`.
+#[derive(Clone, Debug)]
+struct Labels(Vec<StoreLabel>);
+
 impl PlacementArgs {
     /// The other stores of `--initial-cluster`.
     pub(super) fn initial_peers(&self, store: Option<StoreId>) -> Result<Vec<PeerFlag>, NodeError> {
@@ -95,7 +99,7 @@ impl PlacementArgs {
     pub(super) fn apply(&self, has_topology: bool, options: &mut NodeOptions) {
         options.join.clone_from(&self.join);
         options.names_cluster = !self.initial_cluster.is_empty();
-        options.labels.clone_from(&self.labels);
+        options.labels = self.labels.iter().flat_map(|it| it.0.iter().cloned()).collect();
         let by_default = !has_topology && !self.no_placement;
         if self.placement || by_default {
             options.placement = Some(self.settings(options));
@@ -111,7 +115,7 @@ impl PlacementArgs {
         let down_ms = millis(self.store_down_after.unwrap_or(1_800));
         Settings {
             replicas: self.replicas.unwrap_or_else(|| initial.replicas.max(u32::try_from(most).unwrap_or(0))),
-            location_labels: self.location_labels.clone(),
+            location_labels: self.location_labels.iter().map(|it| it.trim().to_owned()).collect(),
             store_down_ms: down_ms,
             store_disconnected_ms: initial.store_disconnected_ms.min(down_ms),
             free_permille_min: self.min_free_percent.unwrap_or(10) * 10,
@@ -146,8 +150,16 @@ fn seconds(ms: u64) -> String {
     (ms / 1_000).to_string()
 }
 
+/// Release 0.3 accepts commas in a value, so they separate labels only if each part has a name.
+fn labels(text: &str) -> Result<Labels, String> {
+    let is_list = text.split_terminator(',').all(|part| part.contains('='));
+    let parts = if is_list && !text.is_empty() { Vec::from_iter(text.split_terminator(',')) } else { vec![text] };
+    parts.into_iter().map(label).collect::<Result<Vec<_>, _>>().map(Labels)
+}
+
 fn label(text: &str) -> Result<StoreLabel, String> {
-    let found = text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty());
+    let found = text.split_once('=').map(|(key, value)| (key.trim(), value.trim()));
+    let found = found.filter(|(key, value)| !key.is_empty() && !value.is_empty());
     let (key, value) = found.ok_or_else(|| format!("invalid label {text:?}: expected NAME=VALUE"))?;
     Ok(StoreLabel { key: key.to_owned(), value: value.to_owned() })
 }

@@ -35,6 +35,19 @@ fn a_node_and_a_gateway_run_from_a_file_and_variables() {
 }
 
 #[test]
+fn commas_separate_labels() {
+    let folder = TempDir::new().unwrap();
+    let flags = ["--label", "zone=east, host=a7", "--label", "rack=1,2", "--location-labels", "zone, host"];
+    let node = Node::start(folder.path(), &flags);
+    node.does(&words("put k v"));
+    let labels = node.json(&words("store list"))[0]["labels"].clone();
+    for (key, value) in [("zone", "east"), ("host", "a7"), ("rack", "1,2")] {
+        assert!(labels.as_array().unwrap().contains(&serde_json::json!({ "key": key, "value": value })), "{labels}");
+    }
+    assert!(!node.does(&words("cluster settings")).contains("zone, host"));
+}
+
+#[test]
 fn commands_do_what_people_type() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

@@ -27,6 +27,8 @@ enum Start {
     Emptied,
     EmptiedAndRestarted,
     EmptiedAtNewAddress,
+    /// The node has run as the other store, which took its replicas, and has its own disk again.
+    Remounted,
 }
 
 /// A Raft group that store 1 leads, except during an election.
@@ -110,6 +112,7 @@ impl Model {
         let store = |id: u64| {
             let is_replaced = id == OLD && self.start != Start::EmptiedAtNewAddress;
             let (host, state) = if is_replaced { (ME, StoreState::Offline) } else { (id, StoreState::Up) };
+            let state = if self.start == Start::Remounted { StoreState::Up } else { state };
             let labels = vec![StoreLabel { key: HOSTS_LABEL.to_owned(), value: "yes".to_owned() }];
             let other = if down.contains(&id) { Disconnected } else { Up };
             StoreView {
@@ -169,8 +172,14 @@ impl Model {
 }
 
 fn first_failure() -> Option<(&'static str, u64, Start)> {
-    let starts =
-        [Start::Static, Start::Restart, Start::Emptied, Start::EmptiedAndRestarted, Start::EmptiedAtNewAddress];
+    let starts = [
+        Start::Static,
+        Start::Restart,
+        Start::Emptied,
+        Start::EmptiedAndRestarted,
+        Start::EmptiedAtNewAddress,
+        Start::Remounted,
+    ];
     let mut runs = (0..30).flat_map(|seed| starts.map(|start| (seed, start)));
     runs.find_map(|(seed, start)| Some((Model::new(seed, start).run().err()?, seed, start)))
 }

@@ -116,10 +116,20 @@ impl Evidence {
 
     /// The stores that `id` has replaced at its address.
     pub(super) fn replaced_by(&self, id: u64) -> impl Iterator<Item = &StoreView> {
+        self.others_at_address(id, false)
+    }
+
+    /// Whether a store that has replicas, and is not being removed, was last known at the address of `id`.
+    pub(super) fn has_displaced(&self, id: u64) -> bool {
+        let is_member = |store: u64| self.view().is_some_and(|view| view.member_store_ids.contains(&store));
+        self.others_at_address(id, true).any(|it| it.peers > 0 || is_member(id_of(it)))
+    }
+
+    fn others_at_address(&self, id: u64, are_up: bool) -> impl Iterator<Item = &StoreView> {
         let address = self.store(id).and_then(|it| it.store.as_ref()).map(|it| &it.address);
         self.stores().filter(move |view| {
             let store = view.store.as_ref().filter(|it| it.id != id && Some(&it.address) == address);
-            store.is_some_and(|it| it.state() != StoreState::Up)
+            store.is_some_and(|it| (it.state() == StoreState::Up) == are_up)
         })
     }
 }

@@ -205,11 +205,13 @@ impl Judge {
                 has_absent || view.regions_lacking_replicas > 0
             }
         };
-        let waits = |it: &Replica| it.voters().any(|it| replaced.contains(&it)) || self.is_new && awaits_new_store(it);
+        // A disk that returns after its node has run without it has lost its replicas, like a new one.
+        let is_new = self.is_new || evidence.has_displaced(self.store);
+        let waits = |it: &Replica| it.voters().any(|it| replaced.contains(&it)) || is_new && awaits_new_store(it);
         // Placement's map also has the regions that are without a leader at the moment.
         let mapped: u64 = evidence.replaced_by(self.store).map(|it| it.peers).sum();
         let unseen = (view.regions + 1).saturating_sub(leaders.len() as u64).min(view.regions_lacking_replicas);
-        let mapped = mapped.max(if self.is_new { unseen } else { 0 });
+        let mapped = mapped.max(if is_new { unseen } else { 0 });
         leaders.values().filter(|it| waits(it)).count().max(usize::try_from(mapped).unwrap_or(usize::MAX))
     }
 

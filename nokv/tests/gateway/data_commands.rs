@@ -40,7 +40,7 @@ fn a_bucket_comes_back_with_its_index_and_content_types() {
     assert_eq!([in_bucket("get ann"), in_bucket("scan b")], ["{\"n\":1}\n", "bob\t{\"n\":2}\n"]);
     assert_eq!(in_bucket(&format!("export {dir}/1")), "2 pairs exported\n");
     let index_entries = || does(node, "scan --prefix hex:ff4e4b05").lines().filter(|it| it.ends_with("\tann")).count();
-    assert_eq!((index_entries(), in_bucket("delete --prefix a").as_str(), index_entries()), (1, "1 keys deleted\n", 0));
+    assert_eq!((index_entries(), in_bucket("delete --prefix a").as_str(), index_entries()), (1, "1 key deleted\n", 0));
     in_bucket("delete bob");
     assert_eq!(in_bucket("count"), "0\n");
 
@@ -125,7 +125,7 @@ async fn a_prefix_spares_spaces_and_keyspaces_and_leaves_tombstones() {
     }
     assert_eq!(ask(node, "delete hex:ff00 --dry-run", "").0, 2);
     assert_eq!([does(node, "count"), does(node, "delete --prefix hex:ff")], ["3\n", "2 keys deleted\n"]);
-    assert_eq!(does(node, "delete --space both --all"), "1 keys deleted\n");
+    assert_eq!(does(node, "delete --space both --all"), "1 key deleted\n");
     assert_eq!(does(node, "count --space both"), "0\n");
     let stored = client.scan(ScanRange::prefix(space.layout().key(b"k").unwrap()), 1).await.unwrap();
     assert_eq!(stored[0].1, nokv_spaces::two_way::tombstone());

@@ -189,7 +189,10 @@ impl Run<'_> {
         let prefix = entries.keys().nth(self.random.random_range(..count)).unwrap().slice(..1);
         entries.retain(|key, _| !key.starts_with(&prefix));
         let said = self.does(&format!("delete {}", copy.flags(&prefix)));
-        assert_eq!(said, format!("{} keys deleted\n", count - entries.len()));
+        assert_eq!(
+            said,
+            format!("{} deleted\n", nokv_server::doctor::words::counted((count - entries.len()) as u64, "key"))
+        );
         self.compare("delete", &copy, &entries).await
     }
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use nokv_client::{Client, ScanRange};
 use nokv_gateway::KeySet;
+use nokv_server::doctor::words::counted;
 use nokv_topology::KeyText;
 use serde_json::json;
 
@@ -83,7 +84,7 @@ fn by_prefix(args: &DeleteArgs) -> Result<Answer, Failure> {
         {
             return Ok(answer);
         }
-        let mut deleted = 0;
+        let mut deleted = 0_usize;
         delete(&keys, prefix, &mut deleted).await.map_err(|failure| match (deleted, failure.exit) {
             (0, Exit::Error) => failure,
             _ => failure.after_change(format!(
@@ -92,7 +93,7 @@ fn by_prefix(args: &DeleteArgs) -> Result<Answer, Failure> {
         })?;
         // Commits the secondary keys of the last batch, which readers would otherwise have to do.
         let _ = tokio::time::timeout(client.deadline(), client.drain()).await;
-        Ok(said(json, format!("{deleted} keys deleted"), &json!({ "deleted": deleted })))
+        Ok(said(json, format!("{} deleted", counted(deleted as u64, "key")), &json!({ "deleted": deleted })))
     })
 }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use nokv_client::{Client, Timestamp};
 use nokv_gateway::KeySet;
+use nokv_server::doctor::words::counted;
 use nokv_spaces::{ExportEncoder, Value};
 use nokv_topology::KeyText;
 use serde_json::json;
@@ -83,7 +84,8 @@ pub(crate) fn export(ExportArgs { file: path, selection }: &ExportArgs) -> Resul
             },
         };
         file.finish()?;
-        let (text, fields) = (format!("{pairs} pairs exported"), json!({ "pairs": pairs, "timestamp": at.0 }));
+        let text = format!("{} exported", counted(pairs, "pair"));
+        let fields = json!({ "pairs": pairs, "timestamp": at.0 });
         let answer = if is_new_file { said(connect.output.json, text, &fields) } else { Answer::ok("") };
         Ok(answer.with_notes(omitted))
     })

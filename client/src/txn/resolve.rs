@@ -255,6 +255,15 @@ impl Client {
         }
     }
 
+    /// Rolls back the transaction whose prewritten lock names `primary`, unless it has committed. Returns its commit
+    /// timestamp, or zero. For stores.
+    #[doc(hidden)]
+    pub async fn force_outcome(&self, start_ts: Timestamp, primary: &Bytes) -> Result<Timestamp> {
+        let mut budget = self.budget("status check");
+        let outcome = self.decide(start_ts, primary, &mut budget).boxed().await?;
+        Ok(Timestamp(outcome.commit_version()))
+    }
+
     /// As [`Client::decide`], for a transaction of this client's own, whose locks may all be gone.
     ///
     /// # Errors

@@ -376,3 +376,77 @@ async fn an_abandoned_async_commit_ends_for_clients_that_cannot_check_its_second
         }
     }
 }
+
+/// Takes a pessimistic lock on `key`. Returns its `for_update_ts`.
+async fn lock(go: &Go, key: &'static str, primary: &'static str, start_ts: Timestamp) -> u64 {
+    let for_update_ts = go.client.timestamp().await.unwrap().0;
+    let op = kvrpcpb::Op::PessimisticLock.into();
+    let request = kvrpcpb::PessimisticLockRequest {
+        context: Some(kvrpcpb::Context { region_id: go.region(key).await, ..Default::default() }),
+        mutations: vec![kvrpcpb::Mutation { op, key: key.into(), ..Default::default() }],
+        primary_lock: primary.into(),
+        start_version: start_ts.0,
+        lock_ttl: TTL_MS,
+        for_update_ts,
+        ..Default::default()
+    };
+    let response = TikvClient::new(go.channel.clone()).kv_pessimistic_lock(request).await.unwrap().into_inner();
+    assert_eq!(response, Default::default());
+    for_update_ts
+}
+
+/// Locks `key` and prewrites it, as a pessimistic transaction does.
+async fn prewrite_locked(go: &Go, key: &'static str, primary: &'static str, start_ts: Timestamp) {
+    let for_update_ts = lock(go, key, primary, start_ts).await;
+    let request = kvrpcpb::PrewriteRequest {
+        context: Some(kvrpcpb::Context { region_id: go.region(key).await, ..Default::default() }),
+        mutations: vec![kvrpcpb::Mutation { key: key.into(), value: "locked".into(), ..Default::default() }],
+        pessimistic_actions: vec![kvrpcpb::prewrite_request::PessimisticAction::DoPessimisticCheck.into()],
+        primary_lock: primary.into(),
+        start_version: start_ts.0,
+        lock_ttl: TTL_MS,
+        for_update_ts,
+        ..Default::default()
+    };
+    let response = TikvClient::new(go.channel.clone()).kv_prewrite(request).await.unwrap().into_inner();
+    assert_eq!(response, Default::default());
+}
+
+/// Commits `key` through TiKV's call. Returns the refusal.
+async fn commit_key(go: &Go, key: &'static str, (start_ts, commit_ts): Both) -> Option<Box<kvrpcpb::KeyError>> {
+    let request = kvrpcpb::CommitRequest {
+        context: Some(kvrpcpb::Context { region_id: go.region(key).await, ..Default::default() }),
+        keys: vec![key.into()],
+        start_version: start_ts.0,
+        commit_version: commit_ts.0,
+        ..Default::default()
+    };
+    let response = TikvClient::new(go.channel.clone()).kv_commit(request).await.unwrap().into_inner();
+    assert_eq!(response.region_error, None);
+    response.error
+}
+
+/// Rust's `tikv-client` rolls back a whole region when a pessimistic lock there names a primary that has expired.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rollback_of_a_region_for_a_stale_lock_leaves_its_transaction_whole() {
+    let dir = TempDir::new().unwrap();
+    let (_node, go) = two_regions(&dir).await;
+    for (primary, stale, secondary, commits_first) in [("a", "w", "x", true), ("b", "y", "z", false)] {
+        let start_ts = go.client.timestamp().await.unwrap();
+        lock(&go, stale, stale, start_ts).await;
+        for key in [primary, secondary] {
+            prewrite_locked(&go, key, primary, start_ts).await;
+        }
+        let both = (start_ts, go.client.timestamp().await.unwrap());
+        if commits_first {
+            assert_eq!(commit_key(&go, primary, both).await, None);
+        }
+        let context = Some(kvrpcpb::Context { region_id: go.region(stale).await, ..Default::default() });
+        let request = kvrpcpb::ResolveLockRequest { context, start_version: start_ts.0, ..Default::default() };
+        let response = TikvClient::new(go.channel.clone()).kv_resolve_lock(request).await.unwrap().into_inner();
+        assert_eq!(response, Default::default());
+        assert_eq!(commit_key(&go, primary, both).await.is_none(), commits_first);
+        assert_eq!(go.client.get(secondary).await.unwrap().is_some(), commits_first);
+        go.client.put(stale, "free").await.unwrap();
+    }
+}

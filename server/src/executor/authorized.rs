@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nokv_access::{Action, KeySpace, Rights};
 use nokv_engine::Engine;
-use nokv_percolator::Key;
+use nokv_percolator::{Key, LockInfo};
 
 use super::{Executor, StandbyWait};
 
@@ -39,6 +39,11 @@ impl WritableKeys {
     /// The same for a key as regions store it.
     pub(super) fn contains_encoded(&self, key: &Key) -> bool {
         matches!(self, Self::All) || key.decode().is_ok_and(|key| self.contains(&key))
+    }
+
+    /// Whether they include every key that `lock` names.
+    pub(super) fn may_change(&self, lock: &LockInfo) -> bool {
+        lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| self.contains(key))
     }
 }
 

@@ -22,9 +22,9 @@ impl<E: Engine> Authorized<'_, E> {
             for key in command.keys() {
                 for lock in Holders::load(view, key)?.locks() {
                     let lock = lock.info(key)?;
-                    let may_change =
-                        lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| writable.contains(key));
-                    if !may_change && let Some(reply) = command.refuse_own(lock) {
+                    if !writable.may_change(&lock)
+                        && let Some(reply) = command.refuse_own(lock)
+                    {
                         return Ok(Some(reply));
                     }
                 }

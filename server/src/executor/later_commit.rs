@@ -94,6 +94,12 @@ impl<E: Engine> Executor<E> {
         matches!(Box::pin(timeout(PRIMARY_WAIT_MAX, client.require(Feature::LaterCommit))).await, Ok(Ok(())))
     }
 
+    /// Rolls a transaction back at its primary, unless it has committed. Returns the commit timestamp, or zero.
+    pub(super) async fn force_outcome(&self, start_ts: Timestamp, primary: &Bytes) -> Result<Timestamp, RegionError> {
+        let client = self.client_to_primary()?;
+        client.force_outcome(start_ts, primary).await.map_err(no_primary)
+    }
+
     fn client_to_primary(&self) -> Result<Client, RegionError> {
         let client = self.client().ok_or_else(|| no_primary("this store has no client of its cluster"))?;
         Ok(client.with_deadline(PRIMARY_WAIT_MAX))

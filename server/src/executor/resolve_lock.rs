@@ -1,8 +1,13 @@
 //! Ends all locks of one transaction in a region, in turns of bounded size: look for keys, latch them, decide anew,
 //! write. Between two turns the latches are free, so that a large transaction's locks stop nobody for long.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, fail_point};
-use nokv_percolator::{FindTxnLocks, Key, KeyError, PessimisticRollback, Reply, ResolveLock, Timestamp};
+use nokv_percolator::{
+    FindTxnLocks, Holders, Key, KeyError, LockKind, PessimisticRollback, Reply, ResolveLock, Timestamp,
+};
 use nokv_raftstore::RequestContext;
 
 use super::{Authorized, CommitRefusal, ExecuteError};
@@ -14,6 +19,17 @@ pub struct ResolveRegion {
     pub start_ts: Timestamp,
     /// When it committed; zero = it is rolled back.
     pub commit_ts: Timestamp,
+}
+
+/// What the rollback of a whole region does with a lock.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Ending {
+    /// It is rolled back, or refused if the caller may not change it.
+    AsAsked,
+    /// It is released, unless it has been prewritten meanwhile.
+    Release,
+    /// It follows this primary, which is rolled back unless it has committed.
+    Follow(Bytes),
 }
 
 impl<E: Engine> Authorized<'_, E> {
@@ -29,8 +45,65 @@ impl<E: Engine> Authorized<'_, E> {
         resolve: ResolveRegion,
         meant: impl Fn(&Key) -> bool,
     ) -> Result<Reply<()>, ExecuteError> {
-        let turn = |context, keys| async move { self.resolve_keys(&context, resolve, keys).await };
+        let asks_primary = resolve.commit_ts.is_zero() && self.client().is_some();
+        let turn = |context, keys| async move {
+            if asks_primary {
+                Box::pin(self.roll_back_found(&context, resolve.start_ts, keys)).await
+            } else {
+                self.resolve_keys(&context, resolve, keys).await
+            }
+        };
         self.write_in_turns(context, resolve.start_ts, meant, turn).await
+    }
+
+    /// Rolls back locks that the caller has not named. It may have met a pessimistic lock, whose primary can be a
+    /// former one and says nothing about the others. So a pessimistic transaction is decided at its final primary.
+    async fn roll_back_found(
+        &self,
+        context: &RequestContext,
+        start_ts: Timestamp,
+        keys: Vec<Key>,
+    ) -> Result<Reply<()>, ExecuteError> {
+        let endings = self.endings_of(context, start_ts, keys).await?;
+        for (ending, keys) in endings {
+            let commit_ts = match &ending {
+                Ending::Follow(primary) => self.force_outcome(start_ts, primary).await?,
+                Ending::AsAsked | Ending::Release => Timestamp::ZERO,
+            };
+            let reply = if ending == Ending::Release {
+                self.write(context, &PessimisticRollback { keys, start_ts, for_update_ts: Timestamp::MAX }).await?
+            } else {
+                self.resolve_keys(context, ResolveRegion { start_ts, commit_ts }, keys).await?
+            };
+            if reply.is_err() {
+                return Ok(reply);
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Those of `keys` that the transaction has locked, by how their locks end.
+    async fn endings_of(
+        &self,
+        context: &RequestContext,
+        start_ts: Timestamp,
+        keys: Vec<Key>,
+    ) -> Result<BTreeMap<Ending, Vec<Key>>, ExecuteError> {
+        let view = self.view(context, []).await?;
+        let writable = self.caller.writable_keys();
+        let mut endings = BTreeMap::<Ending, Vec<Key>>::new();
+        for key in keys {
+            let Some(lock) = self.checked(Holders::load(&view.view, &key))?.take(start_ts) else { continue };
+            let ending = if lock.for_update_ts.is_zero() || !writable.may_change(&self.checked(lock.info(&key))?) {
+                Ending::AsAsked
+            } else if lock.kind == LockKind::Pessimistic {
+                Ending::Release
+            } else {
+                Ending::Follow(lock.primary)
+            };
+            endings.entry(ending).or_default().push(key);
+        }
+        Ok(endings)
     }
 
     /// Releases the transaction's pessimistic locks up to `for_update_ts` in the region, if the caller may write

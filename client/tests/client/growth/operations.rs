@@ -136,6 +136,7 @@ pub const UNMEASURED: &[&str] = &[
     "Client::drop_snapshot",
     "Client::finish_decided_locks",
     "Client::finish_locks",
+    "Client::force_outcome",
     "Client::hold_versions",
     "Client::list_snapshots",
     "Client::locate",

@@ -34,17 +34,12 @@ pub(crate) struct OwnTimestamp {
     /// Lower bound of the commit timestamp: drawn when its commit began, so that every earlier read or commit is before
     /// it.
     pub(crate) floor: Timestamp,
+    /// Upper bound of the commit timestamp.
+    pub(crate) ceiling: Timestamp,
     /// True for one phase, where a request has all its keys.
     pub(crate) one_phase: bool,
     /// All its keys but the primary, for async commit otherwise.
     pub(crate) secondaries: Option<Vec<Bytes>>,
-}
-
-impl OwnTimestamp {
-    /// Upper bound of the commit timestamp.
-    pub(crate) fn ceiling(&self) -> Timestamp {
-        self.floor.later(AHEAD_MAX_MS)
-    }
 }
 
 /// The newest commit timestamp that a store chose for this client. Every later transaction begins above it.
@@ -112,8 +107,12 @@ impl Client {
             Some(floor) => floor,
             None => self.draw(budget).await?,
         };
-        let own = OwnTimestamp { floor, one_phase: options.one_phase_commit, secondaries };
-        let may_expire = reads.is_some_and(|reads| reads.expired_at(own.ceiling()).is_some());
+        // A delayed blind write commits above every record below its ceiling. So the clock must have passed that by the
+        // deadline, after which a later write has to be final.
+        let half_left_ms = u64::try_from(budget.remaining().as_millis() / 2).unwrap_or(u64::MAX);
+        let ceiling = floor.later(if transaction.is_blind { half_left_ms.min(AHEAD_MAX_MS) } else { AHEAD_MAX_MS });
+        let own = OwnTimestamp { floor, ceiling, one_phase: options.one_phase_commit, secondaries };
+        let may_expire = reads.is_some_and(|reads| reads.expired_at(own.ceiling).is_some());
         Ok((!may_expire).then_some(own))
     }
 

@@ -238,7 +238,7 @@ fn prewrite_request(
     }
     if request.try_one_pc || request.use_async_commit {
         request.min_commit_ts = own.floor.0;
-        request.max_commit_ts = own.ceiling().0;
+        request.max_commit_ts = own.ceiling.0;
     }
     request
 }

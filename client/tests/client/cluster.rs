@@ -44,6 +44,8 @@ pub struct State {
     pub refuse_commit: bool,
     /// True if stores let transactions choose their commit timestamp.
     pub can_choose: bool,
+    /// True if a blind write conflicts only with commits at or above the timestamp that is chosen for it.
+    pub knows_blind_writes: bool,
     /// True if stores read past locks of transactions whose outcome the request names.
     pub heeds_known_locks: bool,
     /// True if stores lock a key in spite of a conflict, when asked to.
@@ -80,6 +82,7 @@ impl Cluster {
             reports_regions: false,
             refuse_commit: false,
             can_choose: false,
+            knows_blind_writes: false,
             heeds_known_locks: true,
             locks_newest: true,
             asked_to_choose: 0,

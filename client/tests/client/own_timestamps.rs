@@ -60,6 +60,21 @@ async fn a_blind_write_is_rolled_back_before_its_conflict_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_undetermined_blind_write_does_not_overtake_a_later_write() {
+    let (cluster, client) = choosing();
+    cluster.state.lock().knows_blind_writes = true;
+    cluster.fail(Fault::always("KvPrewrite", Effect::Late(Duration::from_secs(1))));
+    cluster.fail(Fault::always("KvCheckTxnStatus", Effect::LoseRequest));
+    let error = client.with_deadline(Duration::from_millis(400)).put("apple", "late").await.unwrap_err();
+    assert!(matches!(error, Error::Undetermined { .. }), "{error}");
+    cluster.state.lock().faults.clear();
+    client.put("apple", "final").await.unwrap();
+    assert_eq!(client.get_at("apple", client.timestamp().await.unwrap()).await.unwrap().unwrap(), "final");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(cluster.committed("apple").unwrap(), "final");
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_within_a_request_draws_its_timestamps_together() {
     let (cluster, client) = choosing();
     let mut transaction = client.begin_within_request().await.unwrap();

@@ -278,6 +278,9 @@ fn prewrite(state: &mut State, request: &kvrpcpb::PrewriteRequest) -> kvrpcpb::P
         && let Some((bound, _)) = state.in_memory_locks.lock_in_memory(&command, Timestamp(request.max_commit_ts))
     {
         command.min_commit_ts = bound;
+        if request.nokv_blind_write && state.knows_blind_writes {
+            command.mutations.iter_mut().for_each(|mutation| mutation.guard = percolator::KeyGuard::OtherKey);
+        }
         command.commit_by = match request.try_one_pc {
             true => percolator::CommitBy::OnePhase,
             false => percolator::CommitBy::Async { secondaries: request.secondaries.clone() },

@@ -7,7 +7,7 @@ use nokv_engine::failpoint::{self, LOSE_INLINE_VALUE, LOSE_OVERLAPPED_ROLLBACK};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::holders::OwnLock;
-use crate::{Error, Key, KeyError, KnownRecords, Lock, LockKind, Reply, Result, Timestamp, WriteKind, WriteRecord};
+use crate::{Key, KeyError, KnownRecords, Lock, LockKind, Reply, Result, Timestamp, WriteKind, WriteRecord};
 
 /// The lock on `key`, if any; of shared locks, the oldest.
 pub(crate) fn load_lock<V: ReadView>(view: &V, key: &Key) -> Result<Option<Lock>> {
@@ -38,7 +38,7 @@ pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) 
     }))
 }
 
-/// Turns a lock into the record of its commit at `commit_ts`.
+/// Turns a lock into the record of its commit at `commit_ts`. Writes nothing if another commit has that place.
 pub(crate) fn commit_lock<V: ReadView>(
     batch: &mut WriteBatch,
     view: &V,
@@ -46,7 +46,7 @@ pub(crate) fn commit_lock<V: ReadView>(
     own: &OwnLock,
     commit_ts: Timestamp,
     known: KnownRecords<'_>,
-) -> Result<()> {
+) -> Result<Reply<()>> {
     let lock = &own.lock;
     let kind = match lock.kind {
         LockKind::Put => WriteKind::Put,
@@ -56,7 +56,7 @@ pub(crate) fn commit_lock<V: ReadView>(
         // timestamp. It leaves no record.
         LockKind::Pessimistic => {
             own.remove(batch, key);
-            return Ok(());
+            return Ok(Ok(()));
         }
     };
     assert!(
@@ -76,26 +76,36 @@ pub(crate) fn commit_lock<V: ReadView>(
             if own.others.are_shared() {
                 // Another holder has chosen the same timestamp. Its record keeps older writers out as well.
                 own.remove(batch, key);
-                return Ok(());
+                return Ok(Ok(()));
             }
-            // While this lock stands nobody else can commit here, and its prewrite met no commit above its start.
-            return Err(Error::Corrupt { what: "write record: two commits of a key at one timestamp" });
+            // A pessimistic transaction passes commits above its start, and its program has chosen one of them.
+            return Ok(Err(KeyError::CommitTsExpired {
+                start_ts: lock.start_ts,
+                attempted_commit_ts: commit_ts,
+                key: user_key(key)?,
+                min_commit_ts: commit_ts.max(lock.for_update_ts).next(),
+            }));
         }
         record.has_overlapped_rollback = !failpoint::is_on(LOSE_OVERLAPPED_ROLLBACK);
     }
     batch.put(Cf::Write, &versioned, &record.encode());
     own.remove(batch, key);
-    Ok(())
+    Ok(Ok(()))
 }
 
-/// Removes a lock with its value and leaves its transaction's rollback mark.
-pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
+/// Removes a lock with its value.
+pub(crate) fn discard_lock(batch: &mut WriteBatch, key: &Key, own: &OwnLock) {
     let lock = &own.lock;
     if lock.has_large_value() {
         batch.delete(Cf::Default, &key.append_ts(lock.start_ts));
     }
     own.remove(batch, key);
-    put_rollback_mark(batch, view, key, lock.start_ts)
+}
+
+/// Removes a lock with its value and leaves its transaction's rollback mark.
+pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
+    discard_lock(batch, key, own);
+    put_rollback_mark(batch, view, key, own.lock.start_ts)
 }
 
 /// Leaves the rollback mark of the transaction `start_ts`, which forbids its prewrite for ever.

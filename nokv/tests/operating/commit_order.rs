@@ -450,3 +450,17 @@ async fn the_rollback_of_a_region_for_a_stale_lock_leaves_its_transaction_whole(
         go.client.put(stale, "free").await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_at_the_timestamp_of_another_is_refused_and_its_lock_can_be_resolved() {
+    let dir = TempDir::new().unwrap();
+    let (_node, go) = two_regions(&dir).await;
+    let start_ts = go.client.timestamp().await.unwrap();
+    let taken = go.client.put("x", "first").await.unwrap();
+    for key in ["a", "x"] {
+        prewrite_locked(&go, key, "a", start_ts).await;
+    }
+    assert!(commit_key(&go, "x", (start_ts, taken)).await.unwrap().commit_ts_expired.is_some());
+    assert_eq!(commit_key(&go, "a", (start_ts, taken)).await, None);
+    assert_eq!(go.client.get("x").await.unwrap().unwrap(), "first");
+}

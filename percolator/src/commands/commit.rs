@@ -63,8 +63,7 @@ impl Commit {
             if let Err(error) = check_min_commit_ts(key, &own.lock, self.commit_ts)? {
                 return Ok(Err(error));
             }
-            commit_lock(batch, view, key, &own, self.commit_ts, known)?;
-            return Ok(Ok(()));
+            return commit_lock(batch, view, key, &own, self.commit_ts, known);
         }
         let start_ts = self.start_ts;
         Ok(match find_txn_record(view, key, start_ts)? {

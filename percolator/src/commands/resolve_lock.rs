@@ -7,7 +7,7 @@
 
 use nokv_engine::{KeyRange, ReadView, WriteBatch};
 
-use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, roll_back_lock};
+use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, discard_lock, each_once, roll_back_lock};
 use crate::holders::OwnLock;
 use crate::lock_walk::LockWalk;
 use crate::{Key, KnownRecords, Outcome, Reply, Result, Timestamp};
@@ -96,7 +96,12 @@ impl ResolveLock {
             {
                 return Ok(Outcome::unchanged(Err(error)));
             }
-            commit_lock(&mut batch, view, key, &own, self.commit_ts, known)?;
+            match commit_lock(&mut batch, view, key, &own, self.commit_ts, known)? {
+                Ok(()) => {}
+                Err(error) if own.lock.is_on_primary(key) => return Ok(Outcome::unchanged(Err(error))),
+                // The primary has decided. The other commit hides this one, as it would hide an older one.
+                Err(_) => discard_lock(&mut batch, key, &own),
+            }
         }
         Ok(Outcome { batch, reply: Ok(()) })
     }

@@ -1,5 +1,5 @@
-//! A follower whose disk is nearly full gets no entries as long as the others make a majority: it would be written to
-//! until it ends, and could not even start again. It catches up once it has room.
+//! A follower whose disk is nearly full gets no entries and no snapshot as long as the others make a majority: it would
+//! be written to until it ends, and could not even start again. It catches up once it has room.
 
 use nokv_proto::metapb::{Peer as Member, PeerRole};
 use nokv_transport::{PeerId, StoreId};
@@ -11,10 +11,13 @@ use crate::RegionExt as _;
 impl Peer {
     /// Whether `message` brings entries to a store that has no room for them, and can do without.
     pub(super) fn spares_disk(&self, message: &Message) -> bool {
+        message.get_msg_type() == MessageType::MsgAppend && !message.entries.is_empty() && self.is_spared(message.to)
+    }
+
+    /// Whether the store of `member` has no room, and the region can do without it.
+    pub(super) fn is_spared(&self, member: u64) -> bool {
         self.disks.any()
-            && message.get_msg_type() == MessageType::MsgAppend
-            && !message.entries.is_empty()
-            && self.region.peer(PeerId(message.to)).is_some_and(|to| self.disks.is_low(StoreId(to.store_id)))
+            && self.region.peer(PeerId(member)).is_some_and(|to| self.disks.is_low(StoreId(to.store_id)))
             && self.has_majority_with_room()
     }
 

@@ -55,7 +55,7 @@ impl Peer {
 
     fn behind_the_log(&self) -> impl Iterator<Item = u64> {
         let truncated = self.raw.store().truncated_index();
-        let members = self.raw.raft.prs().iter();
+        let members = self.raw.raft.prs().iter().filter(move |(id, _)| !self.is_spared(**id));
         members.filter(move |(_, it)| it.state != ProgressState::Snapshot && it.next_idx <= truncated).map(|it| *it.0)
     }
 
@@ -143,7 +143,8 @@ impl Peer {
         let ready =
             self.shelf.ready.as_ref().filter(|(snapshot, _)| snapshot.description.get_metadata().index == index);
         match (self.encode(message), ready) {
-            (Some((to, envelope)), Some((snapshot, _))) => {
+            // raft also offers a spared member the snapshot that was made for another.
+            (Some((to, envelope)), Some((snapshot, _))) if !self.is_spared(message.to) => {
                 let source = snapshot.content.open(self.config.snapshot_chunk_bytes);
                 batch.snapshots.push(SnapshotSender { to, message: envelope, source });
             }

@@ -49,3 +49,26 @@ fn a_follower_without_room_gets_nothing_until_it_is_needed_or_has_some() {
     cluster.run(Duration::from_secs(2));
     assert_eq!(cluster.node(full).value(b"d").as_deref(), Some(&b"value"[..]), "it has caught up");
 }
+
+#[test]
+fn a_follower_without_room_gets_no_snapshot_until_it_is_needed_or_has_some() {
+    for is_needed in [true, false] {
+        let mut cluster = Cluster::new(3, &[], Config { log_entries_max: 10, ..Config::default() });
+        let leader = cluster.elect(1);
+        let (full, other) = if leader == 1 { (2, 3) } else { (1, 5 - leader) };
+        put(&mut cluster, leader, b"a");
+        cluster.node(full).handle.note_disk(true);
+        cluster.run(Duration::from_secs(1));
+        (0..30).for_each(|_| put(&mut cluster, leader, b"b"));
+        cluster.run(Duration::from_secs(5));
+        assert_eq!(cluster.node(full).value(b"b"), None);
+
+        if is_needed {
+            cluster.crash(other, 0);
+        } else {
+            cluster.node(full).handle.note_disk(false);
+        }
+        cluster.run(Duration::from_secs(10));
+        assert_eq!(cluster.node(full).value(b"b").as_deref(), Some(&b"value"[..]), "needed: {is_needed}");
+    }
+}

@@ -34,7 +34,7 @@ pub struct GrpcOptions {
     pub snapshot_bytes_per_s_max: u64,
     /// Stall timeout: a snapshot fails if no chunk of it moves for this long.
     pub snapshot_stall_timeout: Duration,
-    /// Timeout of a whole snapshot.
+    /// Timeout for reading a chunk of a snapshot, and for the receiver's response to the last one.
     pub snapshot_timeout: Duration,
 }
 

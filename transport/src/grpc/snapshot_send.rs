@@ -1,6 +1,7 @@
 //! Sending a snapshot: a task, a connection and a stream of its own, so that nothing else waits behind it. A chunk is
 //! read only when the one before it is on its way, and no faster than the rate allows. If the connection breaks, the
-//! receiver is asked how far it has come, and a new connection goes on from there.
+//! receiver is asked how far it has come, and a new connection goes on from there. Each step has a timeout, and the
+//! whole has none: a slow transfer would begin again for ever.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -84,11 +85,10 @@ impl GrpcNetwork {
             let sending = async {
                 // First come, first served. The raft loops bound how many wait: each holds few views.
                 let _permit = self.snapshot_permits.acquire().await;
-                timeout(self.options.snapshot_timeout, self.send_whole_snapshot(to, message, source)).await
+                self.send_whole_snapshot(to, message, source).await
             };
             let sent = tokio::select! {
-                sent = sending =>
-                    sent.unwrap_or_else(|_| Err(format!("timed out after {:?}", self.options.snapshot_timeout))),
+                sent = sending => sent,
                 _ = stopping.wait_for(|stopping| *stopping) => Err("this node is shutting down".to_owned()),
             };
             match &sent {
@@ -172,7 +172,7 @@ impl GrpcNetwork {
             pumped = self.pump(first, chunks, sender) => {
                 // A snapshot that breaks off has no last chunk, so the receiver knows that it is not whole.
                 pumped.map_err(Failure::Final)?;
-                answer.await
+                self.await_step(answer).await.map_err(Failure::Final)?
             }
         };
         Ok(answered.map(drop)?)
@@ -198,10 +198,17 @@ impl GrpcNetwork {
             }
             not_before = not_before.max(Instant::now()) + self.time_for(bytes);
             sleep_until(not_before).await;
-            next = chunks.read(number).await?.map(|data| SnapshotChunk { data, ..SnapshotChunk::default() });
+            let read = self.await_step(chunks.read(number)).await??;
+            next = read.map(|data| SnapshotChunk { data, ..SnapshotChunk::default() });
             number += 1;
         }
         Ok(())
+    }
+
+    /// Waits for a step that depends on the disk of either end.
+    async fn await_step<T>(&self, step: impl Future<Output = T>) -> Result<T, String> {
+        let time_max = self.options.snapshot_timeout;
+        timeout(time_max, step).await.map_err(|_| format!("timed out after {time_max:?}"))
     }
 
     fn time_for(&self, bytes: usize) -> Duration {

@@ -1,12 +1,14 @@
-//! Snapshots over a link that breaks more often than one takes.
+//! Snapshots over a link that is slow, or breaks more often than one takes.
 //! Where each connection is cut is drawn from a seed.
 
 use std::io::{Read as _, copy};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
+use nokv_transport::grpc::GrpcOptions;
 use nokv_transport::{OutgoingSnapshot, SnapshotReport, SnapshotSource};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -86,4 +88,18 @@ fn a_snapshot_arrives_over_connections_that_each_take_a_part() {
 fn a_source_that_cannot_go_back_leaves_no_gap() {
     // It arrives only if no chunk that was read is lost with a connection.
     assert!(!arrives(0, false));
+}
+
+#[test]
+fn a_slow_snapshot_does_not_time_out_while_it_advances() {
+    let (snapshot_timeout, snapshot_bytes_per_s_max) = (Duration::from_secs(3), 1_000);
+    let mut rig = GrpcRig::with(GrpcOptions { snapshot_timeout, snapshot_bytes_per_s_max, ..GrpcOptions::default() });
+    rig.start(ONE);
+    rig.start(TWO);
+    // At that rate, these take four seconds.
+    let chunks = vec![Bytes::from(vec![7; 1_000]); 4].into_iter().chain([Bytes::from_static(b"end")]).collect();
+    let (source, (reporter, outcome)) = (Box::new(Source { chunks, next: 0, rewinds: true }), mpsc::channel());
+    let report = SnapshotReport::new(move |sent| drop(reporter.send(sent)));
+    rig.network(ONE).send_snapshot(TWO, message(ONE, TWO, 1), OutgoingSnapshot { source, report });
+    assert_eq!(outcome.recv().unwrap(), Ok(()));
 }

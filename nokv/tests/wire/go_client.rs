@@ -80,6 +80,51 @@ async fn what_is_committed_is_read_in_the_order_asked_for() {
 }
 
 #[tokio::test]
+async fn a_scan_passes_over_the_keys_of_spaces() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off", "--region-min-mib", "0"]);
+    let writer = node.client();
+    let plain: [&[u8]; 3] = [b"apple", b"\xffNL", b"\xff\xff"];
+    for name in plain {
+        writer.put(name, "plain").await.unwrap();
+    }
+    node.does(&["space", "create", "carts"]);
+    node.does(&["put", "--space", "carts", "ann", "3"]);
+    let address = format!("http://{}", node.address);
+    let mut placement = PdClient::connect(address.clone()).await.unwrap();
+    let mut store = TinyKvClient::connect(address).await.unwrap();
+    // As the client scans: region by region, until it has enough.
+    let mut scan = async |limit: usize| {
+        let (mut found, mut start_key) = (Vec::new(), key(""));
+        loop {
+            let request = pb::GetRegionByKeyRequest { key: start_key.clone() };
+            let region = placement.get_region_by_key(request).await.unwrap().into_inner().region.ok_or("no region")?;
+            let region_epoch = pb::RegionEpoch { conf_ver: region.epoch_conf_version, version: region.epoch_version };
+            let context = pb::Context { region_id: region.id, region_epoch: Some(region_epoch), ..Default::default() };
+            let limit = u32::try_from(limit - found.len()).unwrap();
+            let request = Some(pb::ScanRequest { start_key, limit, include_start: true, ..Default::default() });
+            let answer = store.kv_scan(pb::KvScanRequest { context: Some(context), request }).await.unwrap();
+            let page = answer.into_inner().response.ok_or("the route is stale")?.kvs;
+            let is_last = page.len() == limit as usize || region.end_key.is_empty();
+            found.extend(page.into_iter().map(|kv| kv.key));
+            if is_last {
+                return Ok::<_, &str>(found);
+            }
+            start_key = region.end_key;
+        }
+    };
+    for is_split in [false, true] {
+        if is_split {
+            node.does(&["region", "split", "1", "hex:ff4e4b01"]);
+        }
+        for limit in 1..=4 {
+            let found = until_async("the regions are known", async || scan(limit).await).await;
+            assert_eq!(found, plain[..limit.min(3)], "split: {is_split}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_lock_ends_a_scan_as_an_error_and_is_resolved() {
     let rig = Rig::start().await;
     let mut client = client(&rig).await;

@@ -9,6 +9,7 @@ use futures_util::future::join;
 use nokv_client::{Mutation, ScanRange};
 use nokv_percolator::Timestamp;
 use nokv_raftstore::RegionId;
+use nokv_spaces::is_reserved;
 use tokio::time::Instant;
 
 use super::ranges::keeps_history;
@@ -135,7 +136,7 @@ impl Program {
         }
     }
 
-    /// A scan of the Go client must equal ours at the same timestamp, whatever locks it meets.
+    /// A scan of the Go client must equal ours at the same timestamp, whatever locks it meets, but for the reserved keys.
     pub(super) async fn scan_beside_write(&self, id: u64, random: &mut Random) -> Verdict {
         let mut pairs = NESTED.map(|key| (key.to_owned(), value_of(id, random)));
         random.shuffle(&mut pairs);
@@ -150,6 +151,7 @@ impl Program {
         let last = theirs.last().filter(|_| theirs.len() == limit);
         let end = last.map(|(key, _)| [&key[..], &[0]].concat()).unwrap_or_default();
         let mut ours = self.served(self.client.scan_at(ScanRange::new(start, end), usize::MAX, version).await)?;
+        ours.retain(|(key, _)| !is_reserved(key));
         for pairs in [&mut ours, &mut theirs] {
             pairs.retain(|(key, _)| keeps_history(key));
         }

@@ -136,7 +136,7 @@ impl Program {
         }
     }
 
-    /// A scan of the Go client must equal ours at the same timestamp, whatever locks it meets, but for the reserved keys.
+    /// A scan of the Go client must equal ours of the unreserved keys at the same timestamp, whatever locks it meets.
     pub(super) async fn scan_beside_write(&self, id: u64, random: &mut Random) -> Verdict {
         let mut pairs = NESTED.map(|key| (key.to_owned(), value_of(id, random)));
         random.shuffle(&mut pairs);

@@ -123,6 +123,8 @@ pub use options::SpaceOptions;
 pub use replay::Replay;
 pub use script::Scripts;
 pub use sharding::{ShardBy, ShardFunction, Sharding, ShardingError};
+#[doc(hidden)]
+pub use space::IN_USE_END;
 pub use space::{AccountId, Kind, RESERVED, RESERVED_END, Space, SpaceId, is_reserved};
 #[doc(hidden)]
 pub use summary::{Section, Slice, Tally};

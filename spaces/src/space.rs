@@ -9,6 +9,8 @@ use bytes::Bytes;
 pub const RESERVED: &[u8] = b"\xffNK";
 /// The first key behind them.
 pub const RESERVED_END: &[u8] = b"\xffNL";
+/// The first key behind those of every [`Kind`]. A program's random keys seldom lie before it, even if reserved.
+pub const IN_USE_END: &[u8] = &[0xff, b'N', b'K', Kind::ALL.len() as u8];
 
 /// Bytes that an account adds to the keys of its spaces: the kind of its part, and its number.
 const OWN_BYTES: usize = 5;
@@ -62,10 +64,12 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// In the order of their bytes.
+    const ALL: [Self; 6] = [Self::Directory, Self::Space, Self::Database, Self::Replay, Self::Index, Self::Account];
+
     /// The kind that a byte stands for.
     pub fn from_byte(byte: u8) -> Option<Self> {
-        let all = [Self::Directory, Self::Space, Self::Database, Self::Replay, Self::Index, Self::Account];
-        all.get(usize::from(byte)).copied()
+        Self::ALL.get(usize::from(byte)).copied()
     }
 }
 

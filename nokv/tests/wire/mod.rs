@@ -19,6 +19,7 @@ mod hibernate;
 mod limits;
 mod memory;
 mod nodes;
+mod own_keys;
 mod pessimistic;
 mod pessimistic_client;
 mod prewrite;

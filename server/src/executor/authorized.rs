@@ -15,6 +15,11 @@ use super::{Executor, StandbyWait};
 pub(crate) trait Caller: Sync {
     /// The transactional keys that the caller may write at this moment.
     fn writable_keys(&self) -> WritableKeys;
+
+    /// Whether the caller is a client that knows nothing of spaces.
+    fn is_foreign(&self) -> bool {
+        false
+    }
 }
 
 /// The transactional keys that a caller may write.

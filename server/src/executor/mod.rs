@@ -13,6 +13,7 @@
 //! | `admit.rs` | is this request for this peer; the order of region errors |
 //! | `authorized.rs`, `unrestricted.rs` | the executor on behalf of a caller: [`Authorized`]; and of its owner |
 //! | `read.rs` | get, batch get, scan |
+//! | `own_keys.rs` | the keys of spaces, which do not exist for the clients of TiKV and TinyKV |
 //! | `changed_keys.rs` | the keys that have changed since a timestamp |
 //! | `steps.rs` | scans, whose later steps run in the read pool |
 //! | `coprocessor/` | filters and aggregates over the rows of a region |
@@ -101,6 +102,7 @@ mod lost_marks;
 mod marks;
 mod max_ts_sync;
 mod memory_pressure;
+mod own_keys;
 mod pending_view;
 mod pending_writes;
 mod prewrite;

@@ -8,6 +8,7 @@ use nokv_percolator::{BatchGet, Blocked, Found, Get, KeyError, LockInfo, Pair, R
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
 
+use super::own_keys::around_own_keys;
 use super::read_timestamps::ReadTag;
 use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor};
@@ -43,6 +44,8 @@ struct Scanning<V> {
     view: RegionView<V>,
     /// What is still to be read.
     rest: RegionScan,
+    /// The range that is read afterwards, if the scan passes over hidden keys.
+    then: Option<(Bytes, Bytes)>,
     step_bytes: usize,
     pairs: Vec<Pair>,
 }
@@ -67,9 +70,13 @@ impl<V: ReadView> Steps for Scanning<V> {
             self.pairs.extend(part.pairs);
         }
         *limit -= pairs;
-        let is_last = part.resume_at.is_none();
+        let mut is_last = false;
         if let Some(resume_at) = part.resume_at {
             *(if *reverse { upper } else { lower }) = resume_at.into_encoded();
+        } else if let Some(then) = self.then.take().filter(|_| *limit > 0) {
+            (*lower, *upper) = then;
+        } else {
+            is_last = true;
         }
         Ok(Step { pairs, bytes, is_last })
     }
@@ -212,6 +219,15 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn scan(&self, context: &RequestContext, scan: &RegionScan) -> Result<Reply<Vec<Pair>>, ExecuteError> {
+        self.scan_hiding(context, scan, false).await
+    }
+
+    pub(super) async fn scan_hiding(
+        &self,
+        context: &RequestContext,
+        scan: &RegionScan,
+        hides_own_keys: bool,
+    ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
         let capped = match self.before_read(context, &scan.read).await? {
             Ok(read) => read.map(|read| Box::new(RegionScan { read: *read, ..scan.clone() })),
             Err(error) => return Ok(Err(error)),
@@ -223,9 +239,17 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.check_view(&view, scan.read.version)? {
             return Ok(Err(error));
         }
-        let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
-        let rest = RegionScan { lower, upper, read: scan.read.clone(), ..*scan };
-        let steps = Scanning { view, rest, step_bytes: self.options.read_step_bytes, pairs: Vec::new() };
+        let (mut range, mut then) = (clip(&scan.lower, &scan.upper, &view.region), None);
+        if hides_own_keys {
+            let mut parts = around_own_keys(&range.0, &range.1);
+            if !scan.reverse {
+                parts.reverse();
+            }
+            let Some(first) = parts.pop() else { return Ok(Ok(Vec::new())) };
+            (range, then) = (first, parts.pop());
+        }
+        let rest = RegionScan { lower: range.0, upper: range.1, read: scan.read.clone(), ..*scan };
+        let steps = Scanning { view, rest, then, step_bytes: self.options.read_step_bytes, pairs: Vec::new() };
         let scanned = self.run_steps(steps, &mut answer).await;
         let Scanning { view, rest, mut pairs, .. } = self.noted(context.region_id, scanned)?;
         let set_out = if scan.reverse { &rest.upper } else { &rest.lower };

@@ -27,7 +27,7 @@ pub(crate) async fn delete_range<E: Engine>(
     }
     check_order(&request.start_key, &request.end_key)?;
     let range = transactional(&request.start_key, &request.end_key);
-    let result = executor.delete_range(&context, &range).await;
+    let result = executor.delete_visible(&context, &range).await;
     answer(result, KeySpace::Transactional, |()| DeleteRangeResponse::default())
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn unsafe_destroy_range<E: Engine>(
     check_order(&request.start_key, &request.end_key)?;
     let executor = executor.authorize_destroy(scope, &request)?;
     let range = transactional(&request.start_key, &request.end_key);
-    let error = match executor.destroy_range(&range).await {
+    let error = match executor.destroy_visible(&range).await {
         Ok(()) => String::new(),
         Err(error) => format!("the range may be only partly deleted, retry the request: {error}"),
     };

@@ -47,6 +47,10 @@ pub(crate) async fn prewrite<E: Engine>(
         learns_bound: !one_phase && !is_async && is_of_mutate(request.context.as_ref()),
     };
     let history = history_of(request.context.as_ref());
+    if let Some(at) = request.mutations.iter().position(|mutation| executor.hides(&mutation.key)) {
+        let text = format!("mutations[{at}].key begins with the bytes ff 4e 4b, which are reserved; use another key");
+        return Err(Status::invalid_argument(text));
+    }
     let (context, command) = prewrite_command(request)?;
     if !executor.is_in_history(context.region_id, history).await {
         return Ok(other_history());

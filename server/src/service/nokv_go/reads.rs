@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use nokv_engine::{Engine, failpoint};
 use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb::{
     BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, LockInfo, ScanRequest, ScanResponse,
 };
-use nokv_spaces::{RESERVED_END, is_reserved};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -47,29 +45,13 @@ pub(super) async fn batch_get<E: Engine>(
 }
 
 pub(super) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRequest) -> Result<ScanResponse, Status> {
-    let read = |version| scan_unreserved(executor, ScanRequest { version, ..request.clone() });
+    let read = |version| txn_read::scan(executor, ScanRequest { version, ..request.clone() });
     if failpoint::is_on(CUT_PAGE_AT_LOCK) {
         let mut response = read(request.version).await?;
         response.pairs.truncate(response.pairs.iter().take_while(|pair| pair.error.is_none()).count().max(1));
         return Ok(response);
     }
     past_locks(executor, request.version, read, |response| locks_of(&response.pairs)).await
-}
-
-/// This protocol's scan has no end key, so no program could keep it from the keys of spaces and gateways.
-async fn scan_unreserved<E: Engine>(executor: Authorized<'_, E>, request: ScanRequest) -> Result<ScanResponse, Status> {
-    let mut page = txn_read::scan(executor, request.clone()).await?;
-    let Some(plain) = page.pairs.iter().position(|pair| is_reserved(&pair.key)) else { return Ok(page) };
-    page.pairs.truncate(plain);
-    let (start_key, limit) = (Bytes::from_static(RESERVED_END), request.limit.saturating_sub(plain as u32));
-    let rest = Box::pin(txn_read::scan(executor, ScanRequest { start_key, limit, ..request })).await?;
-    match &rest.region_error {
-        None => page.pairs.extend(rest.pairs),
-        // The region ends among the reserved keys.
-        Some(error) if error.key_not_in_region.is_some() => {}
-        Some(_) => return Ok(rest),
-    }
-    Ok(page)
 }
 
 fn locks_of(pairs: &[KvPair]) -> Vec<LockInfo> {

@@ -82,7 +82,7 @@ tonic_service!(
         }
 
         async fn kv_scan(&self, request: Request<pb::KvScanRequest>) -> Answered<pb::KvScanResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = RequestScope::of(&request)?.of_foreign_client();
             let pb::KvScanRequest { context, request } = request.into_inner();
             let pb::ScanRequest { start_key, limit, version, include_start, reverse } = present(request)?;
             if reverse {
@@ -103,7 +103,7 @@ tonic_service!(
         }
 
         async fn kv_prewrite(&self, request: Request<pb::KvPrewriteRequest>) -> Answered<pb::KvPrewriteResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = RequestScope::of(&request)?.of_foreign_client();
             let pb::KvPrewriteRequest { context, request } = request.into_inner();
             let request = present(request)?;
             let mutations =

@@ -9,6 +9,7 @@
 //!
 //! * `scope.rs`: the caller of a request, a user or explicitly unrestricted.
 //! * `principal.rs`: a user's credentials and current permissions. `usage.rs`: its limits.
+//! * `foreign_client.rs`: whether the caller is a client of TiKV or TinyKV.
 //! * `looked_at.rs`: which keys were checked, for the audit log.
 //!
 //! Invariants: a call without a row is refused, and a test goes through all that are described; a request or an answer
@@ -21,6 +22,7 @@ mod admit;
 mod call_rights;
 #[cfg(test)]
 mod coprocessor_tests;
+mod foreign_client;
 mod foreign_locks;
 mod guarded;
 mod looked_at;

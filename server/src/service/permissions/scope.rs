@@ -8,6 +8,7 @@ use nokv_access::{Action, KeySpace, Right};
 use tonic::codegen::http::Extensions;
 use tonic::{Request, Status};
 
+use super::foreign_client::is_foreign;
 use super::looked_at::LookedAt;
 use super::principal::{Known, Principal};
 use super::requests::check_range;
@@ -31,7 +32,11 @@ pub(in crate::service) const NOT_ADMITTED: &str = "permission denied: the reques
 /// let scope = nokv_server::service::RequestScope::unrestricted();
 /// ```
 #[derive(Clone, Debug)]
-pub struct RequestScope(Sender);
+pub struct RequestScope {
+    sender: Sender,
+    /// Whether the client knows nothing of spaces.
+    is_foreign: bool,
+}
 
 #[derive(Clone, Debug)]
 enum Sender {
@@ -46,11 +51,16 @@ struct AdmittedUnrestricted;
 impl RequestScope {
     /// The scope of a caller that may do everything: the node itself, or any client while access control is disabled.
     pub const fn unrestricted() -> Self {
-        Self(Sender::Unrestricted)
+        Self { sender: Sender::Unrestricted, is_foreign: false }
     }
 
     pub(super) fn user(principal: Principal) -> Self {
-        Self(Sender::User(Arc::new(principal)))
+        Self { sender: Sender::User(Arc::new(principal)), is_foreign: false }
+    }
+
+    /// The same for a protocol that NoKV's Rust client does not use.
+    pub(in crate::service) fn of_foreign_client(self) -> Self {
+        Self { is_foreign: true, ..self }
     }
 
     /// The scope that a request was given when [`GrpcServer`](crate::service::GrpcServer) admitted it.
@@ -58,12 +68,13 @@ impl RequestScope {
     /// # Errors
     /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
-        Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))
+        let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
+        Ok(Self { is_foreign: is_foreign(request.metadata()), ..scope })
     }
 
     fn attached_to(extensions: &Extensions) -> Option<Self> {
         match extensions.get::<Arc<Principal>>() {
-            Some(principal) => Some(Self(Sender::User(principal.clone()))),
+            Some(principal) => Some(Self { sender: Sender::User(principal.clone()), is_foreign: false }),
             None => extensions.get::<AdmittedUnrestricted>().map(|_| Self::unrestricted()),
         }
     }
@@ -78,7 +89,7 @@ impl RequestScope {
 
     /// Passes the scope to the service that receives the request with these extensions.
     pub(in crate::service) fn attach_to(self, extensions: &mut Extensions) {
-        match self.0 {
+        match self.sender {
             Sender::Unrestricted => drop(extensions.insert(AdmittedUnrestricted)),
             Sender::User(principal) => drop(extensions.insert(principal)),
         }
@@ -117,7 +128,7 @@ impl RequestScope {
 
     /// The name of the caller as it was last checked; empty if it is unrestricted.
     pub(in crate::service) fn user_name(&self) -> String {
-        match &self.0 {
+        match &self.sender {
             Sender::Unrestricted => String::new(),
             Sender::User(principal) => principal.user_name(),
         }
@@ -128,7 +139,7 @@ impl RequestScope {
         &self,
         call: impl FnOnce() -> &'c str,
     ) -> Result<Option<(&Principal, Known)>, Status> {
-        match &self.0 {
+        match &self.sender {
             Sender::Unrestricted => Ok(None),
             Sender::User(principal) => Ok(principal.known_for(call)?.map(|known| (principal.as_ref(), known))),
         }
@@ -137,7 +148,7 @@ impl RequestScope {
 
 impl Caller for RequestScope {
     fn writable_keys(&self) -> WritableKeys {
-        let Sender::User(principal) = &self.0 else { return WritableKeys::All };
+        let Sender::User(principal) = &self.sender else { return WritableKeys::All };
         match principal.known() {
             Ok(Some(known)) if !known.rights.covers_all(Action::Write, KeySpace::Txn) => {
                 WritableKeys::Granted(known.rights)
@@ -145,6 +156,10 @@ impl Caller for RequestScope {
             Ok(_) => WritableKeys::All,
             Err(_) => WritableKeys::Nothing,
         }
+    }
+
+    fn is_foreign(&self) -> bool {
+        self.is_foreign
     }
 }
 

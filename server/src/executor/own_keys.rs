@@ -1,0 +1,73 @@
+//! The keys of spaces and gateways do not exist for the clients of TiKV and TinyKV, which know nothing of them: their
+//! scans and range deletions pass over them, and their writes are refused.
+
+use bytes::Bytes;
+use nokv_engine::Engine;
+use nokv_percolator::{Key, Pair, Reply};
+use nokv_raftstore::RequestContext;
+use nokv_spaces::{IN_USE_END, RESERVED};
+
+use super::read::clip;
+use super::{Authorized, DoomedRange, ExecuteError, RangeKind, RegionScan};
+
+/// What a range of encoded keys has before NoKV's own keys, and behind them. An empty upper bound is none.
+pub(super) fn around_own_keys(lower: &Bytes, upper: &Bytes) -> Vec<(Bytes, Bytes)> {
+    let (start, end) = (Key::encode(RESERVED).into_encoded(), Key::encode(IN_USE_END).into_encoded());
+    if *lower >= end || (!upper.is_empty() && *upper <= start) {
+        return vec![(lower.clone(), upper.clone())];
+    }
+    let before = (*lower < start).then(|| (lower.clone(), start));
+    let behind = (upper.is_empty() || *upper > end).then(|| (end, upper.clone()));
+    before.into_iter().chain(behind).collect()
+}
+
+impl<E: Engine> Authorized<'_, E> {
+    /// Whether a user key is hidden from the caller.
+    pub(crate) fn hides(&self, key: &[u8]) -> bool {
+        self.caller.is_foreign() && (RESERVED..IN_USE_END).contains(&key)
+    }
+
+    /// [`scan`](super::Executor::scan) of the keys that exist for the caller.
+    pub(crate) async fn scan_visible(
+        &self,
+        context: &RequestContext,
+        scan: &RegionScan,
+    ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
+        self.scan_hiding(context, scan, self.caller.is_foreign()).await
+    }
+
+    /// [`delete_range`](super::Executor::delete_range) of the keys that exist for the caller.
+    pub(crate) async fn delete_visible(
+        &self,
+        context: &RequestContext,
+        range: &DoomedRange,
+    ) -> Result<(), ExecuteError> {
+        if self.visible_parts(range) == [range.clone()] {
+            return self.delete_range(context, range).await;
+        }
+        // Each part must begin in the region.
+        let first = (!range.lower.is_empty()).then_some(range.lower.as_ref());
+        self.admit(context, first)?;
+        let (lower, upper) = clip(&range.lower, &range.upper, &self.view(context, first).await?.region);
+        for part in self.visible_parts(&DoomedRange { lower, upper, kind: range.kind }) {
+            self.delete_range(context, &part).await?;
+        }
+        Ok(())
+    }
+
+    /// [`destroy_range`](super::Executor::destroy_range) of the keys that exist for the caller.
+    pub(crate) async fn destroy_visible(&self, range: &DoomedRange) -> Result<(), ExecuteError> {
+        for part in self.visible_parts(range) {
+            self.destroy_range(&part).await?;
+        }
+        Ok(())
+    }
+
+    fn visible_parts(&self, range: &DoomedRange) -> Vec<DoomedRange> {
+        if !self.caller.is_foreign() || range.kind != RangeKind::Transactional {
+            return vec![range.clone()];
+        }
+        let parts = around_own_keys(&range.lower, &range.upper).into_iter();
+        parts.map(|(lower, upper)| DoomedRange { lower, upper, kind: range.kind }).collect()
+    }
+}

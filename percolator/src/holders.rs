@@ -55,6 +55,9 @@ impl Holders {
             content.end()
         })?;
         locks.insert(0, oldest);
+        if sharing != Sharing::Exclusive && locks.iter().any(|lock| !lock.copied_ts.is_zero()) {
+            return Err(corrupt());
+        }
         let follows = |older: &Lock, younger: &Lock| older.start_ts < younger.start_ts && !younger.kind.changes_value();
         if locks.is_sorted_by(follows) { Ok(Self { locks, sharing }) } else { Err(corrupt()) }
     }
@@ -184,6 +187,7 @@ mod tests {
             min_commit_ts: Timestamp::ZERO,
             short_value: None,
             async_commit: None,
+            copied_ts: Timestamp::ZERO,
         }
     }
 

@@ -95,6 +95,8 @@ features! {
     LogShares = (0, 4, "sharing the log backup among the stores"),
     /// Values of more than 255 bytes within lock and commit records.
     InlineValues = (0, 4, "storing longer values in commit records"),
+    /// The field 9 of a lock record.
+    CopiedTs = (0, 4, "recording in a lock how far its key was copied"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -96,10 +96,15 @@ impl Go {
 
     /// One key through TiKV's calls, as `Client::mutate` of earlier releases sends it. Returns the commit's refusal.
     async fn commit_exactly(&self, key: &'static str, primary: &'static str, both: Both) -> Option<ErrorCode> {
+        self.prewrite_exactly(key, primary, both.0).await;
+        commit_key(self, key, both).await.map(|error| errors::code_of(&error.abort).unwrap())
+    }
+
+    async fn prewrite_exactly(&self, key: &'static str, primary: &'static str, start_ts: Timestamp) {
         let context = Some(kvrpcpb::Context { region_id: self.region(key).await, ..Default::default() });
-        let (mut tikv, start_version, commit_version) = (TikvClient::new(self.channel.clone()), both.0.0, both.1.0);
+        let (mut tikv, start_version) = (TikvClient::new(self.channel.clone()), start_ts.0);
         let prewrite = kvrpcpb::PrewriteRequest {
-            context: context.clone(),
+            context,
             mutations: vec![kvrpcpb::Mutation { key: key.into(), value: "exact".into(), ..Default::default() }],
             primary_lock: primary.into(),
             start_version,
@@ -107,14 +112,6 @@ impl Go {
             ..Default::default()
         };
         assert_eq!(tikv.kv_prewrite(prewrite).await.unwrap().into_inner(), Default::default());
-        let commit = kvrpcpb::CommitRequest {
-            context,
-            keys: vec![key.into()],
-            start_version,
-            commit_version,
-            ..Default::default()
-        };
-        tikv.kv_commit(commit).await.unwrap().into_inner().error.map(|error| errors::code_of(&error.abort).unwrap())
     }
 }
 
@@ -288,6 +285,38 @@ async fn a_commit_that_a_feed_has_passed_is_refused_or_invalidates_it() {
         }
     }
     assert!(get(&node.status, "/metrics").1.contains("\nnokv_late_commits_total 1\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_forget_that_a_feed_has_passed_a_commit_timestamp() {
+    let dir = TempDir::new().unwrap();
+    let (node, go) = two_regions(&dir).await;
+    let (range, decided) = (ScanRange::new("a", "z"), go.timestamps().await);
+    assert_eq!(go.commit_exactly("a", "a", decided).await, None);
+    let (correct, _) = go.timestamps().await;
+    let (locked, unlocked) = (go.timestamps().await, go.timestamps().await);
+    until_resolved(&mut go.client.changes(range.clone(), decided.1), unlocked.1).await;
+    go.prewrite_exactly("b", "b", locked.0).await;
+    go.prewrite_exactly("c", "c", correct).await;
+    go.prewrite_exactly("x", "a", decided.0).await;
+    let correct = (correct, go.timestamps().await.0);
+    // Without a later write of placement, the crash looks like a disk copied before these transactions began.
+    go.client.create_snapshot("later").await.map(drop).unwrap();
+    drop((go, node));
+
+    let node = Node::start(dir.path(), &FLAGS);
+    let go = Go::of(&node).await;
+    assert_eq!(go.commit_exactly("b", "b", locked).await, Some(ErrorCode::Refused));
+    assert_eq!(go.commit_exactly("d", "d", unlocked).await, Some(ErrorCode::Refused));
+    assert_eq!(commit_key(&go, "c", correct).await, None);
+    assert_eq!(commit_key(&go, "x", decided).await, None);
+    let (now, mut changes) = (go.timestamps().await.0, go.client.changes(range, unlocked.1));
+    loop {
+        match changes.next().await.unwrap() {
+            ChangeEvent::Invalidated { range, .. } => break assert_eq!(range, ScanRange::new("m", "z")),
+            event => assert!(!matches!(event, ChangeEvent::Resolved(resolved) if resolved >= now), "{event:?}"),
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -154,6 +154,22 @@ impl Prewrite {
         constraints: &LockConstraints,
         inline: InlineValues,
     ) -> Result<Outcome<PrewriteReply>> {
+        self.execute_after_copy(view, known, constraints, inline, Timestamp::ZERO)
+    }
+
+    /// As [`Prewrite::execute_inlining`]. Its new exclusive locks record `copied_ts`.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    #[doc(hidden)]
+    pub fn execute_after_copy<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        constraints: &LockConstraints,
+        inline: InlineValues,
+        copied_ts: Timestamp,
+    ) -> Result<Outcome<PrewriteReply>> {
         let mut findings = Vec::with_capacity(self.mutations.len());
         let mut reply = PrewriteReply::default();
         let mut error_bytes = 0;
@@ -173,11 +189,16 @@ impl Prewrite {
         if !reply.errors.is_empty() {
             return Ok(Outcome::unchanged(reply));
         }
-        Ok(self.write(&findings, inline))
+        Ok(self.write(&findings, inline, copied_ts))
     }
 
     /// The writes for keys that were all found without a conflict.
-    fn write(&self, findings: &[(&Mutation, Finding)], inline: InlineValues) -> Outcome<PrewriteReply> {
+    fn write(
+        &self,
+        findings: &[(&Mutation, Finding)],
+        inline: InlineValues,
+        copied_ts: Timestamp,
+    ) -> Outcome<PrewriteReply> {
         let (mut batch, mut reply) = (WriteBatch::new(), PrewriteReply::default());
         // A bound beyond the one that was chosen may have been promised to readers: then it takes two phases.
         let is_free = |finding: &Finding| match finding {
@@ -210,7 +231,7 @@ impl Prewrite {
                 Finding::Free { .. } if mutation.op == MutationOp::CheckNotExists && !checks_count => {}
                 Finding::Free { held, .. } => {
                     is_async &= matches!(self.commit_by, CommitBy::Async { .. });
-                    self.claim(&mut batch, mutation, held.as_ref(), inline);
+                    self.claim(&mut batch, mutation, held.as_ref(), inline, copied_ts);
                     let promised = held.as_ref().map_or(Timestamp::ZERO, |held| held.min_commit_ts);
                     reply.min_commit_ts = reply.min_commit_ts.max(self.bound()).max(promised);
                 }
@@ -417,7 +438,14 @@ impl Prewrite {
     }
 
     /// Writes the exclusive lock, in place of the pessimistic one that is `held`, if there is one.
-    fn claim(&self, batch: &mut WriteBatch, mutation: &Mutation, held: Option<&Lock>, inline: InlineValues) {
+    fn claim(
+        &self,
+        batch: &mut WriteBatch,
+        mutation: &Mutation,
+        held: Option<&Lock>,
+        inline: InlineValues,
+        copied_ts: Timestamp,
+    ) {
         let kind = match mutation.op {
             MutationOp::Put(_) | MutationOp::Insert(_) => LockKind::Put,
             MutationOp::Delete => LockKind::Delete,
@@ -431,7 +459,7 @@ impl Prewrite {
         };
         let bytes_max = if async_commit.is_some() { inline.async_commit_bytes } else { SHORT_VALUE_BYTES_MAX };
         let short_value = self.lay_down(batch, mutation, bytes_max).cloned();
-        put_lock(batch, &mutation.key, &Lock { short_value, ..self.lock(kind, async_commit, held) });
+        put_lock(batch, &mutation.key, &Lock { short_value, copied_ts, ..self.lock(kind, async_commit, held) });
     }
 
     /// A lock without a value. What the one that is `held` promised holds on.
@@ -448,6 +476,7 @@ impl Prewrite {
             min_commit_ts: if takes_pushes { self.bound().max(promised) } else { Timestamp::ZERO },
             short_value: None,
             async_commit,
+            copied_ts: Timestamp::ZERO,
         }
     }
 

@@ -4,11 +4,13 @@
 //! timestamp after the response, so above it. At or below it, a primary is rolled back. A secondary has to follow its
 //! primary; if a copy has passed that timestamp, the copy is invalidated first.
 //!
-//! The floor is not in the lock: readers push a lock's `min_commit_ts`, and not every client can then commit later. It
-//! is in memory, so a new leader does not know it. For that reason a refused transaction is rolled back first: a
+//! How far the keys were copied is a field of their locks, so every later leader knows it. It is not `min_commit_ts`:
+//! readers push that, and not every client can then commit later. A table in memory adds the reads, and serves counters
+//! and clusters below version 0.4. A new leader lacks the table, so a refused transaction is rolled back first: a
 //! delayed copy of its commit must not succeed elsewhere.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_engine::{Engine, WriteBatch};
@@ -113,6 +115,35 @@ impl<E: Engine> Executor<E> {
         self.raise_history(context).await
     }
 
+    /// True if the locks of the transaction `start_ts` record how far their keys were copied.
+    pub(super) fn records_copies(&self, start_ts: Timestamp) -> bool {
+        self.max_ts_sync.has_oracle()
+            && !start_ts.is_counter()
+            && self.raftstore.cluster_version().get().enables(Feature::CopiedTs)
+    }
+
+    /// The floor for locks that are decided now. It must be kept until they are applied.
+    pub(super) fn floor_of_new_locks(&self, leadership: Leadership, start_ts: Timestamp) -> Option<Arc<Timestamp>> {
+        self.records_copies(start_ts).then(|| {
+            let earlier = self.copied_before(leadership).unwrap_or_default();
+            self.read_timestamps.hold_copies(leadership.region, start_ts.max(earlier))
+        })
+    }
+
+    /// How far earlier leaders may have copied the region; `None` if that is not known yet.
+    fn copied_before(&self, leadership: Leadership) -> Option<Timestamp> {
+        if leadership.is_first() {
+            return Some(Timestamp::ZERO);
+        }
+        self.max_ts_sync.drawn(leadership).map(|drawn| drawn.timestamp)
+    }
+
+    /// False if no lock of the region can have a floor at or above `commit_ts`.
+    fn may_be_copied(&self, region: RegionId, commit_ts: Timestamp) -> bool {
+        let earlier = Leadership::here(&self.raftstore, region).and_then(|leadership| self.copied_before(leadership));
+        earlier.is_none_or(|earlier| commit_ts <= earlier.max(self.read_timestamps.copied(region)))
+    }
+
     async fn raise_history(&self, context: &RequestContext) -> Result<(), ExecuteError> {
         // Below that version there are neither copies nor history numbers.
         if self.raftstore.cluster_version().require(Feature::Restore).is_err() {
@@ -175,10 +206,13 @@ impl<E: Engine> Authorized<'_, E> {
         if let Some(refusal) = self.refuse_future(context, keys, (start_ts, commit_ts)).await? {
             return Ok(Some(refusal));
         }
-        let floor = self.commit_floors.violated_by(start_ts, commit_ts);
-        if floor.as_ref().is_some_and(|floor| commit_ts <= floor.read && keys.contains(&floor.primary)) {
-            let refusal = if start_ts.is_counter() { CommitRefusal::Counter } else { CommitRefusal::TooOld };
-            return Ok(self.roll_back(context, keys, start_ts).await?.then_some(refusal));
+        let mut floor = self.commit_floors.violated_by(start_ts, commit_ts);
+        if self.max_ts_sync.has_oracle() && !start_ts.is_counter() && self.may_be_copied(context.region_id, commit_ts) {
+            floor = Box::pin(self.violated_in_locks(context, keys, (start_ts, commit_ts))).await?.or(floor);
+        }
+        let is_refused = floor.as_ref().is_some_and(|floor| commit_ts <= floor.read && keys.contains(&floor.primary));
+        if is_refused && self.roll_back(context, keys, start_ts).await? {
+            return Ok(Some(if start_ts.is_counter() { CommitRefusal::Counter } else { CommitRefusal::TooOld }));
         }
         if floor.is_some_and(|floor| commit_ts <= floor.copied) {
             if Box::pin(self.has_lock(context, keys, start_ts, false)).await? {
@@ -186,6 +220,24 @@ impl<E: Engine> Authorized<'_, E> {
             }
         } else if commit_ts.is_counter() {
             Box::pin(self.invalidate_earlier_copies(context, keys, start_ts)).await?;
+        }
+        Ok(None)
+    }
+
+    /// The floor in a lock of the transaction on one of `keys`, if `commit_ts` is not above it.
+    async fn violated_in_locks(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+        (start_ts, commit_ts): (Timestamp, Timestamp),
+    ) -> Result<Option<Floor>, ExecuteError> {
+        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
+        for key in keys {
+            let lock = self.checked(Holders::load(&view.view, key))?.take(start_ts);
+            if let Some(lock) = lock.filter(|lock| commit_ts <= lock.copied_ts) {
+                let (primary, copied) = (Key::encode(&lock.primary), lock.copied_ts);
+                return Ok(Some(Floor { primary, read: copied, copied, is_final: true }));
+            }
         }
         Ok(None)
     }

@@ -1,6 +1,8 @@
 //! The view from which a backup reads a range.
 //! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the versions that are gone.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, failpoint};
 use nokv_percolator::{ReadPoint, Timestamp};
@@ -10,6 +12,9 @@ use nokv_raftstore::{RegionError, RegionView, RequestContext};
 use super::commit_failpoints::IGNORE_RANGE_READS;
 use super::read::clip;
 use super::{ExecuteError, Executor, RegionScan};
+
+/// The pause between two looks for prewrites that are not applied yet.
+const UNAPPLIED_PAUSE: Duration = Duration::from_millis(5);
 
 impl<E: Engine> Executor<E> {
     /// A leader's view in which every transaction that commits at or below `version` is present, as commit records or
@@ -31,7 +36,12 @@ impl<E: Engine> Executor<E> {
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }.into());
         }
         if !failpoint::is_on(IGNORE_RANGE_READS) {
-            self.read_timestamps.note_copy(context.region_id, version);
+            let locks_applied = async {
+                while self.read_timestamps.note_copy(context.region_id, version) < version {
+                    tokio::time::sleep(UNAPPLIED_PAUSE).await;
+                }
+            };
+            self.wait_for_keys(locks_applied).await?;
         }
         let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
         let view = self.view_to_scan(context, &scan).await?;

@@ -13,11 +13,11 @@
 //! Reads of the newest version do not raise `max_ts`. So a prewrite announces its locks when it arrives, which makes
 //! later ones wait, and commits above a timestamp that was allocated after the earlier ones. That needs no latch.
 
+use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
-use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, InMemoryLockGuard, InlineValues, Key, KeyError, KeyGuard, KnownRecords, LockConstraints, LockInfo,
-    LockKind, Outcome, Prewrite, PrewriteReply, Timestamp,
+    CommitBy, InMemoryLockGuard, InlineValues, KeyError, KeyGuard, LockConstraints, LockKind, Outcome, Prewrite,
+    PrewriteReply, Timestamp,
 };
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RequestContext};
@@ -25,11 +25,10 @@ use tokio::time::Instant;
 
 use super::max_ts_sync::Leadership;
 use super::read_timestamps::ReadTag;
-use super::restored_keys::RestoredKeys;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
-use super::write::{Plain, WriteCommand};
-use super::{Authorized, ExecuteError, Executor, TxnProgress};
+use super::write::Plain;
+use super::{Authorized, ExecuteError, Executor};
 
 /// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
 const TIMESTAMPS_FOR_BLIND_WRITES: u32 = 512;
@@ -47,58 +46,56 @@ pub(crate) struct PrewriteTerms {
     pub(crate) learns_bound: bool,
 }
 
-/// A prewrite with the constraints on its pessimistic locks.
-pub(super) struct Constrained<'a>(pub(super) &'a Prewrite, pub(super) &'a LockConstraints);
+/// The steps of a prewrite whose client chooses the commit timestamp. Its locks record how far they were copied.
+struct Locking<'a> {
+    plain: Plain<'a, Prewrite>,
+    constraints: &'a LockConstraints,
+    /// False if the command was refused, or had taken effect before.
+    has_written: bool,
+}
 
-impl WriteCommand for Constrained<'_> {
+impl<E: Engine> Steps<E> for Locking<'_> {
     type Reply = PrewriteReply;
+    type Command = Prewrite;
 
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
-        self.0.keys()
+    fn command(&self) -> &Prewrite {
+        self.plain.command
     }
 
-    fn bytes(&self) -> usize {
-        self.0.bytes()
-    }
-
-    fn locks_for(&self) -> Option<Timestamp> {
-        Some(self.0.start_ts)
-    }
-
-    fn adds_data(&self) -> bool {
-        self.0.adds_data()
-    }
-
-    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
-        self.0.changed_keys()
-    }
-
-    fn progress<V: ReadView>(&self, view: &V, reply: &PrewriteReply) -> TxnProgress {
-        self.0.progress(view, reply)
-    }
-
-    fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
-        self.0.reported_commit(reply)
-    }
-
-    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
-        self.0.refuse_restored(restored)
-    }
-
-    fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
-        self.0.refuse_own(lock)
-    }
-
-    fn decide<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        safe_point: Timestamp,
-    ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
-        match check_at_least(self.0.start_ts, safe_point) {
-            Ok(()) => self.0.execute_constrained(view, known, self.1),
-            Err(_) => self.0.refuse_below(view, safe_point).map(Outcome::unchanged),
+    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
+        let (view, drawn) = Steps::<E>::view(&mut self.plain, executor, context).await?;
+        let leadership = Leadership::of(&view);
+        if drawn.is_some() || leadership.is_first() || !executor.records_copies(self.plain.command.start_ts) {
+            return Ok((view, drawn));
         }
+        // It must not keep old data on disk while the oracle is asked.
+        drop(view);
+        Box::pin(executor.max_ts_sync.draw(leadership, &executor.in_memory_locks)).await;
+        Steps::<E>::view(&mut self.plain, executor, context).await
+    }
+
+    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
+        let (command, safe_point) = (self.plain.command, executor.safe_point());
+        if check_at_least(command.start_ts, safe_point).is_err() {
+            let refusal = executor.checked(command.refuse_below(&basis.view, safe_point))?;
+            return Ok(Outcome::unchanged(refusal).into());
+        }
+        let floor = executor.floor_of_new_locks(basis.leadership, command.start_ts);
+        let copied_ts = floor.as_deref().copied().filter(|floor| *floor > command.start_ts).unwrap_or_default();
+        let known = executor.known_records(basis.drawn);
+        let decided = command.execute_after_copy(&basis.view, known, self.constraints, InlineValues::SHORT, copied_ts);
+        let outcome = executor.checked(decided)?;
+        self.plain.undrawn = basis.drawn.is_none().then_some(basis.leadership);
+        self.has_written = !outcome.batch.is_empty();
+        Ok(Decision { outcome, in_memory_locks: None, floor, reply_after: None })
+    }
+
+    async fn replicate(
+        &self,
+        executor: &Executor<E>,
+        applied: impl Future<Output = Result<(), RegionError>> + Send,
+    ) -> Result<(), RegionError> {
+        Steps::<E>::replicate(&self.plain, executor, applied).await
     }
 }
 
@@ -155,7 +152,7 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
         }
         // The timestamp that an earlier attempt chose may still be in the future.
         let reply_after = Some(outcome.reply.min_commit_ts.max(outcome.reply.commit_ts));
-        Ok(Decision { outcome, in_memory_locks, reply_after })
+        Ok(Decision { outcome, in_memory_locks, floor: None, reply_after })
     }
 
     async fn replicate(
@@ -209,8 +206,7 @@ impl<E: Engine> Authorized<'_, E> {
                 .run_in_turn(context, Choosing { command, terms, announced: None, bound: None }, may_choose)
                 .await;
         }
-        let constrained = Constrained(&command, &terms.constraints);
-        let mut steps = Plain::new(&constrained);
+        let mut steps = Locking { plain: Plain::new(&command), constraints: &terms.constraints, has_written: false };
         let reply = self.run_write(context, &mut steps).await?;
         if steps.has_written {
             self.set_commit_floor(context, &command, terms).await;

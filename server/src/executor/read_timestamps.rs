@@ -5,6 +5,7 @@
 //! A read of the newest version has no timestamp. It is recorded with the current [`Turn`] instead.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use nokv_engine::{KeyRange, failpoint};
@@ -70,6 +71,8 @@ struct OfRegion {
     ranges: VecDeque<(Bytes, Bytes, Reads)>,
     /// How far a change feed, a backup or a standby may have copied it.
     copied: Timestamp,
+    /// The floors of the prewrites that are decided and not applied yet.
+    unapplied: Vec<Weak<Timestamp>>,
 }
 
 /// The reads of one store since it started.
@@ -117,12 +120,26 @@ impl ReadTimestamps {
         ranges.push_back((Bytes::copy_from_slice(range.start), Bytes::copy_from_slice(range.end), read));
     }
 
-    /// Records a read of the whole region whose result is kept elsewhere.
-    pub(super) fn note_copy(&self, region: RegionId, at: Timestamp) {
+    /// Records a read of the whole region whose result is kept elsewhere. Returns how far a view that is taken now may
+    /// be copied: `at`, or the floor of a lock that it may lack.
+    pub(super) fn note_copy(&self, region: RegionId, at: Timestamp) -> Timestamp {
         let mut regions = self.regions.lock();
-        let OfRegion { whole, copied, .. } = regions.entry(region).or_default();
+        let OfRegion { whole, copied, unapplied, .. } = regions.entry(region).or_default();
         whole.add(Reads::at(at));
         *copied = at.max(*copied);
+        unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
+    }
+
+    /// The floor of new locks: how far the region has been copied, or `at_least`. No copy passes it while it exists.
+    pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
+        let mut regions = self.regions.lock();
+        let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();
+        if unapplied.len() == unapplied.capacity() {
+            unapplied.retain(|floor| floor.strong_count() > 0);
+        }
+        let floor = Arc::new(at_least.max(*copied));
+        unapplied.push(Arc::downgrade(&floor));
+        floor
     }
 
     pub(super) fn copied(&self, region: RegionId) -> Timestamp {
@@ -172,6 +189,17 @@ mod tests {
     use super::*;
 
     const REGION: RegionId = RegionId(1);
+
+    #[test]
+    fn a_copy_is_in_the_floor_of_a_lock_or_waits_for_it() {
+        let table = ReadTimestamps::new(1);
+        assert_eq!(table.note_copy(REGION, Timestamp(20)), Timestamp(20));
+        let floors = [10, 25].map(|start_ts| table.hold_copies(REGION, Timestamp(start_ts)));
+        assert_eq!(floors.each_ref().map(|floor| floor.0), [20, 25]);
+        assert_eq!(table.note_copy(REGION, Timestamp(30)), Timestamp(20));
+        drop(floors);
+        assert_eq!(table.note_copy(REGION, Timestamp(30)), Timestamp(30));
+    }
 
     /// Against a list of all reads: never too low, and exact while there is room.
     #[test]

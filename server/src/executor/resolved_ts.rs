@@ -243,9 +243,8 @@ impl<E: Engine> Executor<E> {
             if self.resolved.is_changing_history(region) || needs_mark && !self.is_marked(region) {
                 return None;
             }
-            if !failpoint::is_on(IGNORE_RESOLVED_READS) {
-                self.read_timestamps.note_copy(region, ts);
-            }
+            let is_noted = !failpoint::is_on(IGNORE_RESOLVED_READS);
+            let ts = if is_noted { self.read_timestamps.note_copy(region, ts) } else { ts };
             let standing = self.raftstore.standing(region)?;
             let (index, version) = (standing.applied_index, standing.state.region.epoch().version);
             Some(Claim { standing, resolved: ResolvedTs { ts, index, version } })

@@ -1,6 +1,8 @@
 //! The write sequence of every transactional command: admit, budget, latches, view, decision, proposal, standby.
 //! Commands differ only in their [`Steps`]; the order of the steps, and what is held between them, is defined here.
 
+use std::sync::Arc;
+
 use futures_util::FutureExt as _;
 use nokv_engine::failpoint::{self, ANSWER_BEFORE_PENDING_WRITES, RELEASE_LATCHES_EARLY};
 use nokv_engine::{Cf, Engine, WriteBatch, WriteOp};
@@ -18,7 +20,7 @@ use super::{Authorized, ExecuteError, Executor, WriteCommand};
 use crate::statistics::KeyKind;
 
 /// What a proposal holds until its outcome is known; the latches only if it is too large to be a pending write.
-type Held = (Option<InMemoryLockGuard>, Option<LatchGuard>, Charge);
+type Held = (Option<InMemoryLockGuard>, Option<Arc<Timestamp>>, Option<LatchGuard>, Charge);
 
 /// A read view, and the timestamp that was allocated for its leadership if the command may rely on one.
 pub(super) type LeaderView<E> = (RegionView<<E as Engine>::View>, Option<Drawn>);
@@ -65,13 +67,15 @@ pub(super) struct Decision<R> {
     pub(super) outcome: Outcome<R>,
     /// Held until the batch is applied.
     pub(super) in_memory_locks: Option<InMemoryLockGuard>,
+    /// The floor of its locks, which no copy passes until then.
+    pub(super) floor: Option<Arc<Timestamp>>,
     /// If the batch is empty, the reply waits until the cluster's clock has passed this timestamp.
     pub(super) reply_after: Option<Timestamp>,
 }
 
 impl<R> From<Outcome<R>> for Decision<R> {
     fn from(outcome: Outcome<R>) -> Self {
-        Self { outcome, in_memory_locks: None, reply_after: None }
+        Self { outcome, in_memory_locks: None, floor: None, reply_after: None }
     }
 }
 
@@ -110,7 +114,7 @@ impl<E: Engine> Authorized<'_, E> {
         let mark = self.raftstore.standby_mark(context.region_id);
         check_write(&mark, steps.command().locks_for())?;
         self.note_writes(context, KeyKind::Transactional, steps.command().changed_keys().map(Key::as_encoded));
-        let Decision { outcome: Outcome { batch, reply }, in_memory_locks, reply_after } =
+        let Decision { outcome: Outcome { batch, reply }, in_memory_locks, floor, reply_after } =
             match self.refuse_foreign(&basis.view, steps.command())? {
                 Some(refusal) => Outcome::unchanged(refusal).into(),
                 None => self.noted(context.region_id, self.decide_on(&basis, steps))?,
@@ -121,7 +125,7 @@ impl<E: Engine> Authorized<'_, E> {
         drop(view);
         if batch.is_empty() {
             // Other commands must not wait while this one does.
-            drop((in_memory_locks, latches, pass));
+            drop((in_memory_locks, floor, latches, pass));
             self.confirm(context, &pending).await?;
             self.activity.unchanged(progress);
             drop(charge);
@@ -136,7 +140,7 @@ impl<E: Engine> Authorized<'_, E> {
         let place = self.pending_writes.enter(shown, &batch, leadership, &pending).holding(pass);
         drop(pending);
         let hands_over = self.lock_waits.released(encoded(steps.command())) && releases_lock(&batch);
-        let held: Box<Held> = Box::new((in_memory_locks, latches.take_if(|_| place.keeps_latches()), charge));
+        let held: Box<Held> = Box::new((in_memory_locks, floor, latches.take_if(|_| place.keeps_latches()), charge));
         let proposal = Proposal { region_id: context.region_id, term: leadership.term, epoch, batch, held };
         let applied = self.propose(pass_mark(&mark, proposal), Some(Box::new(place)));
         // Only now, so that the proposals of a key are in the order of their decisions.

@@ -8,15 +8,14 @@ use futures_util::FutureExt as _;
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
     BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit,
-    ConflictReason, Key, KeyError, KeyGuard, KnownRecords, LatchGuard, LockConstraints, LockInfo, MutationOp, Outcome,
-    PessimisticLock, PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp,
-    TxnHeartBeat, TxnStatus,
+    ConflictReason, Key, KeyError, KeyGuard, KnownRecords, LatchGuard, LockInfo, MutationOp, Outcome, PessimisticLock,
+    PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
+    TxnStatus,
 };
 use nokv_raftstore::{Pipelined, Proposal, RegionError, RequestContext};
 
 use super::budget::Charge;
 use super::max_ts_sync::Leadership;
-use super::prewrite::Constrained;
 use super::restored_keys::RestoredKeys;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
@@ -88,16 +87,14 @@ pub trait WriteCommand: Send + Sync {
 
 /// The steps of a command that does not choose a commit timestamp.
 pub(super) struct Plain<'a, C> {
-    command: &'a C,
+    pub(super) command: &'a C,
     /// The view's leadership, if no timestamp was allocated for it yet: one is allocated during replication.
-    undrawn: Option<Leadership>,
-    /// False if the command was refused, or had taken effect before.
-    pub(super) has_written: bool,
+    pub(super) undrawn: Option<Leadership>,
 }
 
 impl<'a, C> Plain<'a, C> {
     pub(super) fn new(command: &'a C) -> Self {
-        Self { command, undrawn: None, has_written: false }
+        Self { command, undrawn: None }
     }
 }
 
@@ -118,7 +115,6 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<C::Reply>, ExecuteError> {
         self.undrawn = basis.drawn.is_none().then_some(basis.leadership);
         let decided = self.command.decide(&basis.view, executor.known_records(basis.drawn), executor.safe_point());
-        self.has_written = decided.as_ref().is_ok_and(|outcome| !outcome.batch.is_empty());
         executor.checked(decided).map(Decision::from)
     }
 
@@ -246,7 +242,10 @@ impl WriteCommand for Prewrite {
         known: KnownRecords<'_>,
         safe_point: Timestamp,
     ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
-        Constrained(self, &LockConstraints::new()).decide(view, known, safe_point)
+        match check_at_least(self.start_ts, safe_point) {
+            Ok(()) => self.execute_knowing(view, known),
+            Err(_) => self.refuse_below(view, safe_point).map(Outcome::unchanged),
+        }
     }
 }
 

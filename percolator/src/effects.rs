@@ -7,6 +7,7 @@ use nokv_engine::failpoint::{self, LOSE_INLINE_VALUE, LOSE_OVERLAPPED_ROLLBACK};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::holders::OwnLock;
+use crate::versions::Versions;
 use crate::{Key, KeyError, KnownRecords, Lock, LockKind, Reply, Result, Timestamp, WriteKind, WriteRecord};
 
 /// The lock on `key`, if any; of shared locks, the oldest.
@@ -24,21 +25,41 @@ pub(crate) fn check_commit_ts(start_ts: Timestamp, commit_ts: Timestamp) -> Repl
     if commit_ts <= start_ts { Err(KeyError::CommitTsNotAfterStart { start_ts, commit_ts }) } else { Ok(()) }
 }
 
-/// Refuses a commit timestamp below the lock's bound: a reader may have been promised that it commits later. A
-/// pessimistic lock is no part of the commit, so its bound does not count.
+/// Refuses a commit timestamp below the lock's bound: a reader may have been promised that it commits later. A primary
+/// also commits above its `for_update_ts`, up to which its transaction has passed the commits of others. A pessimistic
+/// lock is no part of the commit, so its bound does not count.
 pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) -> Result<Reply<()>> {
-    if commit_ts >= lock.min_commit_ts || lock.kind == LockKind::Pessimistic {
+    let is_too_low = commit_ts < lock.min_commit_ts || commit_ts <= lock.for_update_ts && lock.is_on_primary(key);
+    if !is_too_low || lock.kind == LockKind::Pessimistic {
         return Ok(Ok(()));
     }
-    Ok(Err(KeyError::CommitTsExpired {
+    Ok(Err(expired(key, lock, commit_ts, lock.min_commit_ts)?))
+}
+
+/// The refusal of `commit_ts` for a lock that commits at `bound` or later.
+fn expired(key: &Key, lock: &Lock, commit_ts: Timestamp, bound: Timestamp) -> Result<KeyError> {
+    Ok(KeyError::CommitTsExpired {
         start_ts: lock.start_ts,
         attempted_commit_ts: commit_ts,
         key: user_key(key)?,
-        min_commit_ts: lock.min_commit_ts,
-    }))
+        min_commit_ts: bound.max(lock.for_update_ts.next()),
+    })
 }
 
-/// Turns a lock into the record of its commit at `commit_ts`. Writes nothing if another commit has that place.
+/// The timestamp of the newest commit of `key`, if that is at `from` or above.
+fn newest_commit<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<Option<Timestamp>> {
+    let mut versions = Versions::down_to(view, key, from)?;
+    while let Some((at, record)) = versions.record()? {
+        if record.kind != WriteKind::Rollback {
+            return Ok(Some(at));
+        }
+        versions.older()?;
+    }
+    Ok(None)
+}
+
+/// Turns a lock into the record of its commit at `commit_ts`. Writes nothing if another commit has that place, or would
+/// hide its change. A pessimistic transaction passes commits above its start, so its program can choose such a place.
 pub(crate) fn commit_lock<V: ReadView>(
     batch: &mut WriteBatch,
     view: &V,
@@ -64,27 +85,27 @@ pub(crate) fn commit_lock<V: ReadView>(
         "a transaction that begins at {} commits later, not at {commit_ts}",
         lock.start_ts
     );
+    let may_be_taken = known.may_reach(key, commit_ts);
+    if may_be_taken
+        && !lock.for_update_ts.is_zero()
+        && lock.kind.changes_value()
+        && let Some(newest) = newest_commit(view, key, commit_ts)?
+    {
+        return Ok(Err(expired(key, lock, commit_ts, newest.next())?));
+    }
     let mut record = WriteRecord::commit(kind, lock.start_ts, lock.short_value.as_deref());
     if failpoint::is_on(LOSE_INLINE_VALUE) {
         record.short_value.take_if(|value| value.len() > crate::SHORT_VALUE_BYTES_MAX);
     }
     let versioned = key.append_ts(commit_ts);
-    if known.may_reach(key, commit_ts)
-        && let Some(there) = view.get(Cf::Write, &versioned)?
-    {
+    if may_be_taken && let Some(there) = view.get(Cf::Write, &versioned)? {
         if WriteRecord::decode(&there)?.kind != WriteKind::Rollback {
             if own.others.are_shared() {
                 // Another holder has chosen the same timestamp. Its record keeps older writers out as well.
                 own.remove(batch, key);
                 return Ok(Ok(()));
             }
-            // A pessimistic transaction passes commits above its start, and its program has chosen one of them.
-            return Ok(Err(KeyError::CommitTsExpired {
-                start_ts: lock.start_ts,
-                attempted_commit_ts: commit_ts,
-                key: user_key(key)?,
-                min_commit_ts: commit_ts.max(lock.for_update_ts).next(),
-            }));
+            return Ok(Err(expired(key, lock, commit_ts, commit_ts.next())?));
         }
         record.has_overlapped_rollback = !failpoint::is_on(LOSE_OVERLAPPED_ROLLBACK);
     }
@@ -93,19 +114,14 @@ pub(crate) fn commit_lock<V: ReadView>(
     Ok(Ok(()))
 }
 
-/// Removes a lock with its value.
-pub(crate) fn discard_lock(batch: &mut WriteBatch, key: &Key, own: &OwnLock) {
+/// Removes a lock with its value and leaves its transaction's rollback mark.
+pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
     let lock = &own.lock;
     if lock.has_large_value() {
         batch.delete(Cf::Default, &key.append_ts(lock.start_ts));
     }
     own.remove(batch, key);
-}
-
-/// Removes a lock with its value and leaves its transaction's rollback mark.
-pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
-    discard_lock(batch, key, own);
-    put_rollback_mark(batch, view, key, own.lock.start_ts)
+    put_rollback_mark(batch, view, key, lock.start_ts)
 }
 
 /// Leaves the rollback mark of the transaction `start_ts`, which forbids its prewrite for ever.

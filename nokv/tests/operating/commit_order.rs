@@ -481,15 +481,26 @@ async fn the_rollback_of_a_region_for_a_stale_lock_leaves_its_transaction_whole(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_at_the_timestamp_of_another_is_refused_and_its_lock_can_be_resolved() {
+async fn a_commit_at_or_below_that_of_another_is_refused_or_keeps_its_writes() {
     let dir = TempDir::new().unwrap();
     let (_node, go) = two_regions(&dir).await;
     let start_ts = go.client.timestamp().await.unwrap();
-    let taken = go.client.put("x", "first").await.unwrap();
-    for key in ["a", "x"] {
+    let taken = go.client.put("w", "first").await.unwrap();
+    for key in ["a", "w"] {
         prewrite_locked(&go, key, "a", start_ts).await;
     }
-    assert!(commit_key(&go, "x", (start_ts, taken)).await.unwrap().commit_ts_expired.is_some());
+    for key in ["w", "a"] {
+        assert!(commit_key(&go, key, (start_ts, taken)).await.unwrap().commit_ts_expired.is_some());
+    }
+
+    // The primary knows nothing of these commits.
+    let taken = go.client.put("x", "first").await.unwrap();
+    go.client.put("y", "first").await.unwrap();
+    for key in ["x", "y"] {
+        prewrite_locked(&go, key, "a", start_ts).await;
+    }
     assert_eq!(commit_key(&go, "a", (start_ts, taken)).await, None);
-    assert_eq!(go.client.get("x").await.unwrap().unwrap(), "first");
+    for key in ["w", "x", "y"] {
+        assert_eq!(go.client.get(key).await.unwrap().unwrap(), "locked");
+    }
 }

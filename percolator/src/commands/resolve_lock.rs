@@ -7,10 +7,10 @@
 
 use nokv_engine::{KeyRange, ReadView, WriteBatch};
 
-use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, discard_lock, each_once, roll_back_lock};
+use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, roll_back_lock};
 use crate::holders::OwnLock;
 use crate::lock_walk::LockWalk;
-use crate::{Key, KnownRecords, Outcome, Reply, Result, Timestamp};
+use crate::{Key, KeyError, KnownRecords, Outcome, Reply, Result, Timestamp};
 
 /// Finds the keys that a transaction holds locked in a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl ResolveLock {
     ///
     /// If the primary is among them and may not commit at `commit_ts`, the reply says so and nothing is written. A
     /// secondary's own bound does not count here: the primary has decided, and a lock that fits no decision would stand
-    /// for ever.
+    /// for ever. Where another commit would hide its change, a secondary commits above that one instead.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -96,11 +96,16 @@ impl ResolveLock {
             {
                 return Ok(Outcome::unchanged(Err(error)));
             }
-            match commit_lock(&mut batch, view, key, &own, self.commit_ts, known)? {
-                Ok(()) => {}
-                Err(error) if own.lock.is_on_primary(key) => return Ok(Outcome::unchanged(Err(error))),
-                // The primary has decided. The other commit hides this one, as it would hide an older one.
-                Err(_) => discard_lock(&mut batch, key, &own),
+            let mut commit_ts = self.commit_ts;
+            while let Err(error) = commit_lock(&mut batch, view, key, &own, commit_ts, known)? {
+                commit_ts = match error {
+                    KeyError::CommitTsExpired { min_commit_ts: above, .. }
+                        if above > commit_ts && !own.lock.is_on_primary(key) =>
+                    {
+                        above
+                    }
+                    error => return Ok(Outcome::unchanged(Err(error))),
+                };
             }
         }
         Ok(Outcome { batch, reply: Ok(()) })

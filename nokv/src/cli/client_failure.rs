@@ -105,7 +105,8 @@ fn too_old(error: &Error) -> Failure {
         text.push_str(&format!("; the oldest readable time is {}", date_of(safe_point.0)));
     }
     let advice = "old versions are kept for ten minutes, or for the --gc-life that the cluster was created with; to \
-                  keep a point in time readable for longer, use `nokv snapshot create NAME`";
+                  keep a point in time readable for longer, use `nokv snapshot create NAME`; restored keys cannot be \
+                  read at a time before their restore";
     Failure { advice: Some(advice.to_owned()), reason: Some("snapshot_too_old"), ..Failure::error(text) }
 }
 

@@ -110,3 +110,32 @@ async fn a_transaction_from_before_a_restore_conflicts_with_it() {
     assert_eq!(second.commit().await.map_err(|it| it.code()), Err(ErrorCode::Aborted));
     create("q/new").await.commit().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_read_from_before_a_restore_is_refused_in_its_range() {
+    let (dir, address) = (TempDir::new().unwrap(), reserved_address());
+    let location = format!("file://{}/backups", dir.path().display());
+    let start = || Node::start(&dir.path().join("data"), &["--addr", &address, "--backup-location", &location]);
+    let node = start();
+    put(&node, "p/n");
+    put(&node, "r");
+    does(&node, "backup create");
+    let at = does(&node, "put p/n newer")["commit_ts"].as_u64().unwrap();
+    let client = Client::connect_to_cluster([address.clone()], Options { deadline: PATIENCE, ..Options::default() });
+    let open = client.begin().await.unwrap();
+    assert_eq!(open.get("r").await, Ok(Some("value".into())));
+    does(&node, "delete p/n");
+    does(&node, "restore --prefix p/");
+    assert_eq!(open.get("p/n").await.map_err(|it| it.code()), Err(ErrorCode::SnapshotTooOld));
+    let check = |node: &Node| {
+        for command in ["get p/n", "scan", "export"] {
+            refuses(node, &format!("{command} --at {at}"), "before their restore");
+        }
+        assert_eq!(node.does(&words(&format!("get r --at {at}"))), "value\n");
+        assert_eq!(node.does(&words(&format!("scan --prefix r --at {at}"))).lines().count(), 1);
+        assert_eq!(node.does(&words("scan")).lines().count(), 2);
+    };
+    check(&node);
+    node.stop();
+    check(&start());
+}

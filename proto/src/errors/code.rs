@@ -49,7 +49,7 @@ codes! {
     KeyExists, "key_exists", "The key to insert exists", "Overwrite it, or choose another key";
     SpaceDropped, "space_dropped", "The space was dropped", "Open it again; it starts empty";
     SnapshotTooOld, "snapshot_too_old",
-        "The timestamp is below the garbage collection safe point, or a standby never received its versions",
+        "The timestamp is below the safe point or a restore of the keys, or a standby never received its versions",
         "Read at a later timestamp";
     TimestampInFuture, "timestamp_in_future", "The cluster has not allocated the timestamp yet",
         "Use a timestamp that the cluster has allocated";

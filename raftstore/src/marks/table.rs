@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv_engine::{Cf, Engine, KeyRange, ReadView, WriteBatch, raft_keys};
 use nokv_transport::RegionId;
 use parking_lot::RwLock;
 
-use super::{MarksRecord, RegionMarks, StandbyMark, intersection};
+use super::{MarksRecord, RegionMarks, Span, Stage, StandbyMark, intersection};
 use crate::{Raftstore, RegionError, RegionExt as _, RegionView, StoreError};
 
 /// The marks of all regions that have any. It is ahead of the engine by at most the batch being written.
@@ -23,6 +23,8 @@ struct Shared {
     has_seen_restore: AtomicBool,
     /// The same for standby marks.
     has_seen_standby: AtomicBool,
+    /// The highest history number of a restored range. Reads at or above it look nothing up.
+    restored_at: AtomicU64,
 }
 
 impl MarksTable {
@@ -68,6 +70,9 @@ impl MarksTable {
         if marks.standby.epoch != 0 {
             self.0.has_seen_standby.store(true, Ordering::SeqCst);
         }
+        for span in restored_spans(&marks, KeyRange::ALL) {
+            self.0.restored_at.fetch_max(span.history, Ordering::SeqCst);
+        }
         let mut regions = self.0.regions.write();
         if marks != MarksRecord::default() || regions.contains_key(&region) {
             batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &marks.encode());
@@ -86,6 +91,20 @@ impl<E: Engine> Raftstore<E> {
     pub fn restore_marks(&self, region: RegionId) -> Option<Arc<RegionMarks>> {
         let table = self.delegates().marks();
         table.has_seen_restore().then(|| table.get(region).marks.clone())
+    }
+
+    /// The ranges of a view's region that a partial restore has opened after `version`, as of the view.
+    ///
+    /// # Errors
+    /// As [`RegionView::marks`].
+    #[doc(hidden)]
+    pub fn restored_after(&self, view: &RegionView<E::View>, version: u64) -> Result<Vec<Span>, RegionError> {
+        if version >= self.delegates().marks().0.restored_at.load(Ordering::SeqCst) {
+            return Ok(Vec::new());
+        }
+        let mut spans = restored_spans(&view.marks_record()?, view.range());
+        spans.retain(|span| span.history > version);
+        Ok(spans)
     }
 
     /// The latest standby mark of a region. Only apply orders a write against a change of it.
@@ -145,6 +164,10 @@ impl<V: ReadView> RegionView<V> {
             _ => Ok(()),
         }
     }
+}
+
+fn restored_spans(marks: &MarksRecord, range: KeyRange<'_>) -> Vec<Span> {
+    marks.spans(range).into_iter().filter(|span| span.stage == Stage::Restored).collect()
 }
 
 fn unreadable(error: StoreError) -> RegionError {

@@ -74,7 +74,8 @@ impl<E: Engine> Executor<E> {
         after: Timestamp,
     ) -> Result<Reply<Option<Found>>, ExecuteError> {
         let view = self.view(context, [get.key.as_encoded()]).await?;
-        if let Err(error) = self.check_view(&view, after.min(get.read.version))? {
+        let oldest = after.min(get.read.version);
+        if let Err(error) = self.check_read(&view, oldest, |it| it.contains(get.key.as_encoded()))? {
             return Ok(Err(error));
         }
         let written =
@@ -98,7 +99,7 @@ impl<E: Engine> Executor<E> {
         let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = self.view_of_scan(context, &scan).await?;
-        if let Err(error) = self.check_view(&view, scan.read.version)? {
+        if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
             return Ok(Err(error));
         }
         let has_deletions = self.check_view(&view, since.min(scan.read.version))?.is_ok();

@@ -141,7 +141,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys).await?
             }
         };
-        if let Err(error) = self.check_view(&view, command.read.version)? {
+        if let Err(error) = self.check_read(&view, command.read.version, |it| it.contains(command.key.as_encoded()))? {
             return Ok(Err(error));
         }
         let mut reply = self.noted(context.region_id, self.checked(command.execute(&view.view)))?;
@@ -193,7 +193,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys()).await?
             }
         };
-        if let Err(error) = self.check_view(&view, command.read.version)? {
+        if let Err(error) = self.check_read(&view, command.read.version, |it| keys().any(|key| it.contains(key)))? {
             return Ok(Err(error));
         }
         let mut pairs = Vec::new();
@@ -236,7 +236,7 @@ impl<E: Engine> Executor<E> {
         let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = self.view_of_scan(context, scan).await?;
-        if let Err(error) = self.check_view(&view, scan.read.version)? {
+        if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
             return Ok(Err(error));
         }
         let (mut range, mut then) = (clip(&scan.lower, &scan.upper, &view.region), None);

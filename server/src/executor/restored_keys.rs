@@ -1,16 +1,18 @@
-//! Write conflicts with a restore. Restored keys keep their commit timestamps, so their versions show none.
+//! Reads and writes from before a restore. Restored keys keep their commit timestamps, so their versions show no
+//! conflict, and do not say what an earlier timestamp has seen.
 //!
 //! The restore counts as a commit at the history number of its range. Later range deletions raise that number too,
 //! which costs a transaction at most a needless retry. A loss of data counts as a commit of all keys.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
-use nokv_percolator::{ConflictReason, Key, KeyError, Result, Timestamp};
-use nokv_raftstore::marks::Span;
+use nokv_percolator::{ConflictReason, Key, KeyError, Reply, Result, Timestamp};
+use nokv_raftstore::marks::{Span, intersection};
 use nokv_raftstore::{RegionError, RegionExt as _, RegionView};
 
 use super::Executor;
 use super::max_ts_sync::Drawn;
+use super::safe_point::check_at_least;
 
 /// The ranges of a region that may have been restored since a transaction began.
 #[doc(hidden)]
@@ -52,6 +54,34 @@ impl RestoredKeys {
 }
 
 impl<E: Engine> Executor<E> {
+    /// As [`Executor::check_view`], for a client's read. The end of a partial restore is the safe point of its range;
+    /// `touches` says whether the read has keys in a range.
+    pub(super) fn check_read(
+        &self,
+        view: &RegionView<E::View>,
+        version: Timestamp,
+        touches: impl Fn(KeyRange<'_>) -> bool,
+    ) -> std::result::Result<Reply<()>, RegionError> {
+        let checked = self.check_view(view, version)?;
+        // Only the oracle's timestamps can be compared with history numbers.
+        if checked.is_err() || version.is_counter() || !self.max_ts_sync.has_oracle() {
+            return Ok(checked);
+        }
+        let spans = self.raftstore.restored_after(view, version.0)?;
+        let restored_at = spans.iter().filter(|span| touches(span.range())).map(|span| span.history).max();
+        Ok(restored_at.map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
+    }
+
+    /// The same for the range of a scan.
+    pub(super) fn check_scan(
+        &self,
+        view: &RegionView<E::View>,
+        version: Timestamp,
+        scanned: KeyRange<'_>,
+    ) -> std::result::Result<Reply<()>, RegionError> {
+        self.check_read(view, version, |range| intersection(range, scanned).is_some())
+    }
+
     /// `None` if nothing was restored in the region of `view` since the transaction `locks_for` began.
     pub(super) fn restored_keys(
         &self,

@@ -147,7 +147,8 @@ impl<E: Engine> Executor<E> {
         if failpoint::is_on(failpoints::IGNORE_SAFE_POINT) {
             return Ok(Ok(view));
         }
-        Ok(self.check_view(&view, version)?.map(|()| view))
+        let scanned = nokv_engine::KeyRange::new(&scan.lower, &scan.upper);
+        Ok(self.check_scan(&view, version, scanned)?.map(|()| view))
     }
 }
 

@@ -28,8 +28,9 @@ fn ids_and_timestamps_come_as_strings_that_commands_accept() {
     // Small and absent values have their strings too.
     assert_eq!(backup.get("parent_str"), Some(&Value::Null));
     assert_eq!(ask("cluster status")["placement"]["member_store_ids_str"], json!(["1"]));
-    let lines = "backup create --incremental,backup log start,backup list,backup log stop,snapshot create s,\
-                 snapshot list,cluster status,cluster events,job list,regions,locate k,slow,gc --before 1h";
+    let lines = "backup create --incremental,backup log start --flush-interval 1s,backup list,backup log stop,\
+                 snapshot create s,snapshot list,cluster status,cluster events,job list,regions,locate k,slow,\
+                 gc --before 1h";
     for line in lines.split(',') {
         ask(line);
     }

@@ -77,13 +77,24 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     assert_eq!((plan.breaks[0].start.as_ref(), plan.breaks[0].end.as_ref()), (&b"m"[..], &b"n"[..]));
 
     assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
-    assert_eq!(node.json(&["backup", "log", "start"])["start"], start, "it continues");
-    let (code, _, said) = node.run(&["backup", "log", "stop"]);
-    assert!(code == 0 && said.contains("commits after the checkpoint are not in the log"), "{said}");
+    assert_eq!(node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"], start, "it continues");
+    assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
     let now = client.timestamp().await.unwrap();
     while client.collect_garbage(now).await.unwrap().safe_point < now {}
     refused(&node, &format!("backup log start --from {start}"), "safe point");
     assert!(node.json(&["backup", "log", "start"])["start"].as_u64() > Some(now.0), "it leaves a gap");
+}
+
+#[test]
+fn a_stop_waits_for_the_last_upload() {
+    let dir = TempDir::new().unwrap();
+    let location = format!("file://{}/backups", dir.path().display());
+    let node = Node::start(&dir.path().join("data"), &["--backup-location", &location]);
+    let start = node.json(&["backup", "log", "start", "--flush-interval", "5s"])["start"].as_u64().unwrap();
+    status_when(&node, "a first checkpoint", |status| status["checkpoint"].as_u64() > Some(start));
+    let last = node.json(&["put", "k", "v"])["commit_ts"].as_u64().unwrap();
+    let stopped = node.json(&["backup", "log", "stop"]);
+    assert!(stopped["state"] == "stopped" && stopped["checkpoint"].as_u64() >= Some(last), "{last}: {stopped}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +122,8 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point.0, start);
 
-    node.json(&["backup", "log", "stop"]);
+    let (code, _, said) = node.run(&["backup", "log", "stop"]);
+    assert!(code == 0 && said.contains("commits after the checkpoint are not in the log"), "{said}");
     node.json(&["backup", "log", "start", "--flush-interval", "1s", "--log-hold-max", "5s"]);
     let status = status_when(&node, "the task fails", |status| status["state"] == "failed");
     assert!(status["error"].as_str().unwrap().contains("--log-hold-max") && status["checkpoint"] == start, "{status}");

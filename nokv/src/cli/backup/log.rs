@@ -9,6 +9,7 @@ use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::nokvpb::{LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest};
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::command::{LocationArgs, OwnerArgs};
 use crate::cli::cluster::placement_calls::said;
@@ -21,6 +22,9 @@ use crate::cli::region::args::ClusterArgs;
 pub(super) const NO_RAW_KEYS: &str = "raw keys are not in the log; they are restored as of the last backup";
 const NO_LATER_COMMITS: &str =
     "commits after the checkpoint are not in the log; to save them, run `nokv backup create`";
+/// How much longer than a flush interval `stop` waits for the last upload.
+const LAST_UPLOAD_MAX: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -33,6 +37,8 @@ pub(super) enum LogCommand {
     /// The exit code is 1 unless the log backup is running without errors, and a recent moment can be restored.
     Status(ClusterArgs),
     /// Stop the log backup and release garbage collection; its files are kept
+    ///
+    /// It first waits until all earlier commits are uploaded, for at most the flush interval plus 20 seconds.
     Stop(ClusterArgs),
 }
 
@@ -92,7 +98,26 @@ async fn ask(command: &LogCommand) -> Result<LogBackupResponse, Failure> {
     }
 }
 
+/// Waits, within a limit, until a running log has all commits up to the present. Returns that timestamp.
+async fn await_last_upload(cluster: &ClusterArgs) -> Result<u64, Failure> {
+    let (status, began) = (LogCommand::Status(cluster.clone()), Instant::now());
+    let LogBackupResponse { mut task, now, .. } = ask(&status).await?;
+    let is_awaited = |task: &LogBackupTask| {
+        let wait_max = Duration::from_millis(task.flush_ms) + LAST_UPLOAD_MAX;
+        !task.stopped && task.checkpoint < now && began.elapsed() < wait_max
+    };
+    while task.as_ref().is_some_and(is_awaited) {
+        sleep(POLL).await;
+        task = ask(&status).await?.task;
+    }
+    Ok(now)
+}
+
 pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
+    let stop_ts = match command {
+        LogCommand::Stop(cluster) => await_last_upload(cluster).await?,
+        _ => 0,
+    };
     let LogBackupResponse { task, now, last_error, .. } = ask(command).await?;
     let task = task.ok_or_else(|| Failure::not_found("log backup").with_advice("run `nokv backup log start`"))?;
     let (state, error) = match (task.stopped, task.failure.is_empty()) {
@@ -124,7 +149,7 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
             "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`\n\
              note: {NO_RAW_KEYS}"
         )),
-        LogCommand::Stop(_) => answer.with_note(NO_LATER_COMMITS.to_owned()),
+        LogCommand::Stop(_) if task.checkpoint < stop_ts => answer.with_note(NO_LATER_COMMITS.to_owned()),
         LogCommand::Status(_) if task.stopped || !error.is_empty() => answer.with_exit(Exit::Error),
         LogCommand::Status(_) if task.last_break_ts != 0 => answer.with_note(break_note(&task)),
         _ => answer,

@@ -211,6 +211,29 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.disks().note(self.store_id(), is_low);
     }
 
+    /// Notes how many bytes of a nearly full disk may be used for snapshots that replace larger replicas. They use it
+    /// up, so the node repeats this whenever it looks at the disk.
+    #[doc(hidden)]
+    pub fn note_room(&self, bytes: u64) {
+        self.shared.delegates.disks().shrinking.set_room(bytes);
+    }
+
+    /// Estimates the replicas by which a full store, this or another, may free space. The node calls it every few
+    /// seconds, on a thread that may wait.
+    ///
+    /// # Errors
+    /// If the engine fails.
+    #[doc(hidden)]
+    pub fn measure_replicas(&self) -> Result<(), crate::StoreError> {
+        let disks = self.shared.delegates.disks();
+        let mut regions = if disks.any() { self.regions() } else { Vec::new() };
+        regions.retain(|RegionStatus { state, is_hibernated, .. }| {
+            let has_full_member = || state.region.peers.iter().any(|peer| disks.is_low(StoreId(peer.store_id)));
+            !is_hibernated && (self.is_disk_low() || state.role == Role::Leader && has_full_member())
+        });
+        disks.shrinking.measure(&self.shared.engine, &regions)
+    }
+
     /// A view under the lease; `None` if there is no lease, or if the region changed meanwhile.
     fn leased_view(&self, delegate: &ReadDelegate, state: &Arc<DelegateState>) -> Option<E::View> {
         let left = delegate.lease_left(self.shared.clock.as_ref())?;

@@ -58,6 +58,7 @@
 //! | [`region_size`], [`split_keys`] | about how large a region is; where to split one that is too large |
 //! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
 //! | [`low_disks`] | which stores are short of disk space, and what is refused then |
+//! | `shrinking` | how deletions reach such a store; with `peer/room.rs` |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
 //! | `idle` | raising it for all idle regions of a store at once |
 //! | [`marks`] | history numbers, restores and standbys: `instruction`, `standby`, `table`; see `apply/write.rs` |
@@ -121,6 +122,7 @@ pub mod request;
 pub mod resolved_ts;
 mod safe_point;
 pub mod salvage;
+mod shrinking;
 pub mod snapshot;
 pub mod split_keys;
 pub mod store;

@@ -6,6 +6,7 @@
 //! Everything else goes on, since it frees space, ends what was begun, or is small.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_proto::disk_usage::DiskUsage;
@@ -14,6 +15,7 @@ use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::StoreId;
 use parking_lot::RwLock;
 
+use crate::shrinking::Shrinking;
 use crate::{RegionError, RegionExt as _};
 
 /// Disks that are nearly full: this store's, and those of the stores that it hears from.
@@ -22,6 +24,7 @@ pub struct LowDisks {
     /// Whether `stores` has any, so that nobody looks in vain.
     any: AtomicBool,
     stores: RwLock<BTreeSet<StoreId>>,
+    pub(crate) shrinking: Arc<Shrinking>,
 }
 
 impl LowDisks {

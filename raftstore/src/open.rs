@@ -129,7 +129,7 @@ pub fn open<E: Engine>(
     };
     let loops = sets.into_iter().zip(boxes.into_iter().zip(receivers)).map(with_mailbox).collect();
     let metrics = Arc::new(RaftMetrics::default());
-    let receiver = EngineReceiver::new(engine.clone(), store, mailboxes.clone(), config.snapshots_receiving_max);
+    let receiver = EngineReceiver::new(engine.clone(), store, mailboxes.clone(), delegates.disks(), &config);
     let inbox = StoreInbox::new(mailboxes.clone(), Arc::new(receiver));
     let handle = Raftstore::new(config, engine, delegates, mailboxes, clock.clone(), metrics);
     Ok(OpenStore { handle, inbox, loops, log, clock, notifier: Arc::new(NotifyInline), poller: None })

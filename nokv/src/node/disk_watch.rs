@@ -36,6 +36,11 @@ impl StoreMachine<RocksEngine> for Reserve {
     }
 }
 
+/// Bytes that snapshots may take before the larger replicas that they replace are freed. The rest is for compaction.
+fn room_to_shrink(free_bytes: u64, reserve_bytes: u64) -> u64 {
+    free_bytes.saturating_sub((reserve_bytes / 2).min(RESERVE_BYTES_MIN))
+}
+
 /// What is looked at, and what was seen.
 #[derive(Debug)]
 pub(super) struct DiskWatch {
@@ -56,6 +61,7 @@ impl DiskWatch {
         loop {
             let (disk_bytes, free_bytes) = disk_space(&self.workdir);
             let reserve_bytes = self.reserve_bytes.unwrap_or_else(|| default_reserve(disk_bytes));
+            raftstore.note_room(room_to_shrink(free_bytes, reserve_bytes));
             if self.changes(disk_bytes, free_bytes, reserve_bytes) {
                 raftstore.note_disk(self.is_low);
                 let (free_mib, reserve_mib) = (free_bytes >> 20, reserve_bytes >> 20);
@@ -108,6 +114,12 @@ mod tests {
         let free =
             |reserve: Option<u64>| Reserve(reserve.map(|gib| gib * GIB)).deduct((1_000 * GIB, 300 * GIB)).1 / GIB;
         assert_eq!([None, Some(0), Some(204), Some(999)].map(free), [300, 300, 100, 0]);
+    }
+
+    #[test]
+    fn snapshots_that_free_space_leave_a_part_of_the_reserve() {
+        let mib = |(free, reserve): (u64, u64)| room_to_shrink(free << 20, reserve << 20) >> 20;
+        assert_eq!([(92, 100), (40, 100), (4_000, 4_096), (100, 4_096)].map(mib), [42, 0, 3_744, 0]);
     }
 
     #[test]

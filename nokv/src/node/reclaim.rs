@@ -2,6 +2,8 @@
 //! engine's own thread does that. On a busy store RocksDB rewrites a table with many deletions by itself, but a write
 //! buffer may take days to fill. So it is flushed once many deletions wait in it and no more come; on a disk that is
 //! nearly full, after any deletion. Each store looks at its own: followers delete, too.
+//!
+//! A full store is sent no deletions, but snapshots of regions that have shrunk. Their sizes are estimated from here.
 
 use std::time::Duration;
 
@@ -26,6 +28,10 @@ pub(super) async fn reclaim(raftstore: Raftstore<RocksEngine>, log: Logger) {
     let mut last = [0; Cf::DATA.len()];
     loop {
         sleep(POLL).await;
+        let measured = raftstore.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || measured.measure_replicas()).await {
+            warn!(log, "failed to estimate a region's size"; "error" => %error);
+        }
         for (cf, last) in Cf::DATA.into_iter().zip(&mut last) {
             let deletions = engine.deletions_in_write_buffer(cf).unwrap_or_default();
             let enough = if raftstore.is_disk_low() { 1 } else { DELETIONS_MIN };

@@ -165,6 +165,9 @@ impl Peer {
             region_epoch: Some(self.newest_epoch()),
             ..Default::default()
         };
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
+            envelope.extra_ctx = self.welcome().unwrap_or_default();
+        }
         if is_first_contact(message) {
             // By this a store that has no peer of the region yet knows whether there is room for one.
             envelope.start_key = self.region.start_key.clone();

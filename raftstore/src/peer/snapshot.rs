@@ -16,6 +16,7 @@ use crate::apply::ApplyTask;
 use crate::merge::Successor;
 use crate::ready_batch::ReadyBatch;
 use crate::records::{ApplyRecord, Arrival, Liveness, RegionRecord, delete_applied, put_snapshot_epoch};
+use crate::shrinking::SHRINKS;
 use crate::snapshot::{ArrivedSnapshot, RegionSnapshot, SnapshotHead, SnapshotSender};
 use crate::{MonotonicTime, RegionExt, StoreError};
 
@@ -45,12 +46,13 @@ struct Delivered {
 impl Peer {
     /// Whether raft wants a snapshot that is not there. raft asks again, so the caller may ignore it.
     pub fn wants_snapshot(&self) -> bool {
-        self.raw.store().take_snapshot_wanted() && self.leads() && !self.shelf.making && self.has_data()
+        let is_wanted = self.raw.store().take_snapshot_wanted() || self.shrinkable().next().is_some();
+        is_wanted && self.leads() && !self.shelf.making && self.has_data()
     }
 
-    /// Whether this peer leads, and a member that can only catch up by a snapshot is not being sent one.
+    /// Whether this peer leads, and a member that can only catch up or free space by a snapshot is not being sent one.
     pub(crate) fn owes_snapshot(&self) -> bool {
-        self.leads() && self.behind_the_log().next().is_some()
+        self.leads() && self.behind_the_log().chain(self.shrinkable()).next().is_some()
     }
 
     fn behind_the_log(&self) -> impl Iterator<Item = u64> {
@@ -59,7 +61,7 @@ impl Peer {
         members.filter(move |(_, it)| it.state != ProgressState::Snapshot && it.next_idx <= truncated).map(|it| *it.0)
     }
 
-    fn is_sending_snapshot(&self) -> bool {
+    pub(super) fn is_sending_snapshot(&self) -> bool {
         self.raw.raft.prs().iter().any(|(_, progress)| progress.state == ProgressState::Snapshot)
     }
 
@@ -78,6 +80,7 @@ impl Peer {
     /// A snapshot is ready, or could not be made. It is sent at once, not with the next heartbeat.
     pub fn snapshot_made(&mut self, snapshot: Option<RegionSnapshot>, now: MonotonicTime) {
         self.shelf.making = false;
+        self.offer_smaller(snapshot.as_ref().map(|snapshot| &snapshot.description));
         if let Some(snapshot) = snapshot.filter(|_| self.leads()) {
             self.raw.mut_store().set_snapshot(Some(snapshot.description.clone()));
             self.shelf.ready = Some((snapshot, now));
@@ -144,7 +147,9 @@ impl Peer {
             self.shelf.ready.as_ref().filter(|(snapshot, _)| snapshot.description.get_metadata().index == index);
         match (self.encode(message), ready) {
             // raft also offers a spared member the snapshot that was made for another.
-            (Some((to, envelope)), Some((snapshot, _))) if !self.is_spared(message.to) => {
+            (Some((to, envelope)), Some((snapshot, _)))
+                if message.context == SHRINKS || !self.is_spared(message.to) =>
+            {
                 let source = snapshot.content.open(self.config.snapshot_chunk_bytes);
                 batch.snapshots.push(SnapshotSender { to, message: envelope, source });
             }

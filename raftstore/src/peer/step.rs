@@ -41,6 +41,9 @@ impl Peer {
             self.wake();
         }
         self.note_sender(envelope);
+        if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
+            self.offers.note_welcome(message.from, &envelope.extra_ctx);
+        }
         self.delayed.is_asked |= message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let follows = (is_answer(&message) && !message.reject).then_some(message.from);
         if is_answer(&message) {

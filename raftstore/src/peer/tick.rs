@@ -29,6 +29,7 @@ impl Peer {
         self.widen_windows();
         self.count_inactivity();
         self.publish_room();
+        self.tick_offers();
         self.raw.tick();
         self.tick_reads(now);
         self.leave_joint();

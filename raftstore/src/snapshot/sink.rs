@@ -17,9 +17,11 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::chunk::{self, Chunk, Counting, Totals};
 use super::{ArrivedSnapshot, SnapshotHead, in_region};
-use crate::RegionExt;
+use crate::low_disks::LowDisks;
 use crate::mailboxes::Mailboxes;
 use crate::message::StoreMessage;
+use crate::shrinking::{SHRINKS, ShrinkCheck, Shrinking};
+use crate::{Config, RegionExt};
 
 /// Receives snapshots: one for each store.
 pub trait SnapshotReceiver: fmt::Debug + Send + Sync {
@@ -38,12 +40,21 @@ pub(crate) struct EngineReceiver<E> {
     mailboxes: Arc<Mailboxes>,
     receiving: Arc<Mutex<BTreeSet<RegionId>>>,
     receiving_max: usize,
+    shrinking: Arc<Shrinking>,
     counter: AtomicU64,
 }
 
 impl<E: Engine> EngineReceiver<E> {
-    pub(crate) fn new(engine: E, store: StoreId, mailboxes: Arc<Mailboxes>, receiving_max: usize) -> Self {
-        Self { engine, store, mailboxes, receiving: Arc::default(), receiving_max, counter: AtomicU64::new(0) }
+    pub(crate) fn new(engine: E, store: StoreId, mailboxes: Arc<Mailboxes>, disks: &LowDisks, config: &Config) -> Self {
+        Self {
+            engine,
+            store,
+            mailboxes,
+            receiving: Arc::default(),
+            receiving_max: config.snapshots_receiving_max,
+            shrinking: disks.shrinking.clone(),
+            counter: AtomicU64::new(0),
+        }
     }
 
     fn reserve(&self, region: RegionId) -> Result<Reserved, String> {
@@ -70,6 +81,8 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             .ok_or("the message does not describe a snapshot for a peer of this store")?;
         let SnapshotHead { region, safe_point } = head;
         let reserved = self.reserve(region.region_id())?;
+        let check = (raft.context == SHRINKS).then(|| self.shrinking.begin(&self.engine, region.region_id()));
+        let shrink_check = check.transpose()?;
         let index = raft.get_snapshot().get_metadata().index;
         let number = self.counter.fetch_add(1, Ordering::Relaxed);
         // Names of an earlier life of this process may be in use until they are taken in or discarded at its start.
@@ -81,6 +94,7 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             safe_point,
             import,
             importer: Some(importer),
+            shrink_check,
             counting: Counting::default(),
             ended: None,
             mailboxes: self.mailboxes.clone(),
@@ -108,6 +122,8 @@ struct EngineSink {
     safe_point: u64,
     import: String,
     importer: Option<Box<dyn Importer>>,
+    /// For a snapshot that is sent only to free space.
+    shrink_check: Option<ShrinkCheck>,
     counting: Counting,
     ended: Option<Totals>,
     mailboxes: Arc<Mailboxes>,
@@ -117,6 +133,9 @@ struct EngineSink {
 impl EngineSink {
     fn put_all(&mut self, batch: &[u8]) -> Result<(), String> {
         let importer = self.importer.as_mut().ok_or("the snapshot has already failed")?;
+        if let Some(check) = &mut self.shrink_check {
+            check.admit(batch.len() as u64)?;
+        }
         let mut records = 0;
         for op in WriteOps::new(batch) {
             match op.map_err(|error| error.to_string())? {
@@ -154,6 +173,8 @@ impl SnapshotSink for EngineSink {
         if self.ended != Some(self.counting.totals()) {
             return Err("the snapshot is incomplete".to_owned());
         }
+        // Its view would keep the engine from dropping the old files.
+        self.shrink_check = None;
         self.mailboxes.admit_snapshot()?;
         importer.finish().map_err(|error| error.to_string())?;
         let Self { message, region, import, safe_point, mailboxes, .. } = *self;

@@ -29,7 +29,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use nokv_percolator::{Span, Timestamp, failpoint};
-use nokv_proto::history::Position;
+use nokv_proto::history::{Lineage, Position};
 use nokv_spaces::span_of_prefix;
 
 use self::continuity::Continuity;
@@ -56,6 +56,8 @@ pub struct Changes {
     range: ScanRange,
     stored: Vec<ScanRange>,
     continuity: Continuity,
+    /// The request for the lineage, while it is under way. No response is taken in meanwhile.
+    lookup: Option<BoxFuture<'static, Result<(Lineage, u64)>>>,
     fails_with_history: bool,
     takes_receipts: bool,
     /// The timestamp of an invalidation that precedes all other events.
@@ -124,6 +126,7 @@ impl Changes {
             range,
             stored,
             continuity: Continuity::new(from.into()),
+            lookup: None,
             fails_with_history: false,
             takes_receipts: true,
             void_at: None,
@@ -141,6 +144,7 @@ impl Changes {
 
     /// Discards all that was received, and subscribes from `position`.
     fn start(&mut self, position: FeedPosition) {
+        self.lookup = None;
         self.parts.clear();
         self.positions.clear();
         self.ready.clear();
@@ -261,11 +265,27 @@ impl Changes {
         Ok(())
     }
 
-    /// Returns the present if what the consumer has is void. It changes nothing before its last wait.
-    async fn check_history(&mut self) -> Result<Option<Timestamp>> {
+    /// The lineage and its horizon. The request outlives the call, since a consumer of several feeds may never wait for
+    /// a whole round trip.
+    async fn look_up_lineage(&mut self) -> Result<(Lineage, u64)> {
         // The first receipt covers what the consumer has read before it subscribed.
         let wants_receipt = self.continuity.wants_receipt || (self.continuity.is_new() && self.takes_receipts);
-        let (lineage, horizon) = self.client.lineage_and_horizon(wants_receipt).await?;
+        loop {
+            let (client, is_resumed) = (self.client.clone(), self.lookup.is_some());
+            let ask = move || async move { client.lineage_and_horizon(wants_receipt).await }.boxed();
+            let found = self.lookup.get_or_insert_with(ask).await;
+            self.lookup = None;
+            match found {
+                // The deadline may have passed while the consumer paused.
+                Err(error) if is_resumed && error.is_retryable() => {}
+                found => return found,
+            }
+        }
+    }
+
+    /// Returns the present if what the consumer has is void. It changes no position before its last wait.
+    async fn check_history(&mut self) -> Result<Option<Timestamp>> {
+        let (lineage, horizon) = self.look_up_lineage().await?;
         if let Err(ended) = self.continuity.check(&lineage) {
             if self.fails_with_history {
                 return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: ended.tagged() });

@@ -4,6 +4,7 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
+use futures_util::FutureExt as _;
 use nokv_client::{ChangeEvent, Changes, ErrorCode, ScanRange};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
@@ -192,4 +193,14 @@ async fn a_transaction_outlives_a_crash_but_conflicts_with_a_loss() {
     }
     cluster.client.put("new", "1").await.unwrap();
     assert_eq!(cluster.keys().await, ["new"]);
+}
+
+/// A two-way replicator waits for a distant feed only until the other has an event.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_feed_advances_for_a_consumer_that_never_waits_for_a_round_trip() {
+    let cluster = Cluster::start(&[]);
+    let mut feed = cluster.client.changes(ScanRange::prefix("k"), cluster.client.timestamp().await.unwrap());
+    cluster.client.put("k", "v").await.unwrap();
+    let has_arrived = async || matches!(feed.next().now_or_never(), Some(Ok(ChangeEvent::Change(_))));
+    until_async("the change arrives", has_arrived).await;
 }

@@ -169,8 +169,13 @@ impl Side<'_> {
         if current != change.before.as_ref() || may_be_outdated(change) {
             return Ok(Fate::Changed);
         }
-        // A third cluster may have loaded the value at any time.
-        if changes_nothing(change) || current.is_some() && !clusters.contains(&self.cluster_id) {
+        // Every change of a Redis collection writes its entry, often with the same bytes, so those count too.
+        let needs_version = match current {
+            // A third cluster may have loaded the value at any time.
+            Some(_) => clusters.contains(&self.cluster_id),
+            None => !changes_nothing(change),
+        };
+        if !needs_version {
             return Ok(Fate::Unchanged);
         }
         let after = if since == 0 { shared } else { since };

@@ -115,3 +115,20 @@ async fn the_records_of_expiry_sweeps_are_neither_saved_nor_conflicts() {
     assert_eq!(json(&east.with(&west, &format!("rejoin --accept-loss --save {file}")))["saved_keys"], 1);
     assert_eq!(json(&west.command(&format!("replication replay {file}")))["written"], 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_collection_conflicts_as_a_whole_if_the_sites_have_changed_different_elements() {
+    let [east, west] = [(); 2].map(|()| Cluster::start(&["--redis", "127.0.0.1:0"]));
+    redis(&east, "HSET both a 1 b 1;HSET one a 1;RPUSH list 1 1");
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    redis(&east, "HSET both a 2;HSET one a 2;LSET list 0 2");
+    does(&west.command("replication promote --accept-loss"));
+    assert_eq!(redis(&west, "HSET both b 3;LSET list 1 3"), ":0 +OK +OK ");
+    let file = east.data.path().join("saved").display().to_string();
+    does(&east.with(&west, &format!("rejoin --accept-loss --save {file}")));
+
+    let replay = west.command(&format!("replication replay {file}"));
+    refuses(&replay, "key \"both\"");
+    does(&format!("{replay} --skip-conflicts"));
+    assert_eq!(redis(&west, "HGET both a;LINDEX list 0;HGET one a"), "$1 1 $1 1 $1 2 +OK ");
+}

@@ -20,8 +20,11 @@ use crate::site::{Side, Site};
 
 /// Units in one transaction.
 const UNITS_MAX: usize = 256;
-/// Bytes after which a transaction takes no further unit.
+/// Bytes of the units in one transaction. A larger unit has one of its own.
 const BYTES_MAX: usize = 1 << 20;
+/// What a unit needs in a transaction besides its changes: its marker, and the names of its account and space.
+const SPARE_KEYS: usize = 3;
+const SPARE_BYTES: usize = 64;
 /// Keys whose versions are inspected at once.
 const KEYS_AT_ONCE: usize = 32;
 
@@ -87,9 +90,9 @@ impl Site {
         let (mut created, mut batch, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
         let mut units = units.into_values().peekable();
         while let Some(unit) = units.next() {
-            bytes += unit.iter().map(|(_, it)| it.key.len() + it.value.as_ref().map_or(0, Bytes::len)).sum::<usize>();
+            bytes += bytes_of(&unit);
             batch.push(unit);
-            if batch.len() == UNITS_MAX || bytes >= BYTES_MAX || units.peek().is_none() {
+            if batch.len() == UNITS_MAX || units.peek().is_none_or(|next| bytes + bytes_of(next) > BYTES_MAX) {
                 side.replay_units(&batch, is_dry_run.then_some(&mut created), &mut replayed).await?;
                 (batch, bytes) = (Vec::new(), 0);
             }
@@ -128,7 +131,7 @@ impl Side<'_> {
                 continue;
             }
             let fate = unit.iter().filter_map(|(index, _)| fates.get(index).copied()).max().filter(|_| is_named);
-            if fate != Some(Fate::Unchanged) {
+            if fate != Some(Fate::Unchanged) || !self.fits_transaction(unit) {
                 replayed.has_doubts |= fate == Some(Fate::Unknown);
                 replayed.conflicts.extend(unit.iter().map(|(index, _)| index));
                 continue;
@@ -152,6 +155,12 @@ impl Side<'_> {
             transaction.commit().await.map_err(failed)?;
         }
         Ok(())
+    }
+
+    fn fits_transaction(&self, unit: &Unit<'_>) -> bool {
+        let options = self.site.client().options();
+        unit.len() + SPARE_KEYS <= options.transaction_keys_max
+            && bytes_of(unit) + SPARE_BYTES <= options.transaction_bytes_max
     }
 
     /// The fates of the keys of `units`, by the index of their change.
@@ -190,6 +199,10 @@ impl Side<'_> {
         let is_new = self.has_histories() && intact_from <= since && !change.is_before_unknown;
         Ok(if current.is_some() || is_new || change.is_assumed_new { Fate::Unchanged } else { Fate::Unknown })
     }
+}
+
+fn bytes_of(unit: &Unit<'_>) -> usize {
+    unit.iter().map(|(_, it)| it.key.len() + it.value.as_ref().map_or(0, Bytes::len)).sum()
 }
 
 /// The key that shows that a unit was written. It has a hash of its changes, since a key may be too long.

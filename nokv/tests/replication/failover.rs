@@ -1,7 +1,10 @@
 //! Forced promotion, and the return of the former primary.
 //! What the standby had not received is saved, and lost on both clusters until it is replayed.
 
-use nokv_client::{ErrorCode, Timestamp};
+use std::sync::Mutex;
+
+use nokv_client::{Client, ErrorCode, Options, Timestamp};
+use nokv_replication::{Discarded, Link, Site};
 use nokv_spaces::{AccountId, Database, Section, SpaceId, Sweeper};
 
 use super::clusters::{Cluster, does, ends, json, refuses, spawn};
@@ -131,4 +134,22 @@ async fn a_collection_conflicts_as_a_whole_if_the_sites_have_changed_different_e
     refuses(&replay, "key \"both\"");
     does(&format!("{replay} --skip-conflicts"));
     assert_eq!(redis(&west, "HGET both a;LINDEX list 0;HGET one a"), "$1 1 $1 1 $1 2 +OK ");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_collection_that_exceeds_a_transaction_keeps_no_other_key_from_being_replayed() {
+    let [east, west] = [(); 2].map(|()| Cluster::start(&["--redis", "127.0.0.1:0"]));
+    redis(&east, "SET first v");
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    redis(&east, &format!("RPUSH queue{};SET session ann", " v".repeat(100)));
+    does(&west.command("replication promote --accept-loss"));
+    let saved = Mutex::new(Vec::<Discarded>::new());
+    let link = Link::new(Site::connect("east", east.client.clone()), Site::connect("west", west.client.clone()));
+    link.rejoin_saving(&saved).await.unwrap();
+
+    let options = Options { transaction_keys_max: 50, deadline: west.client.deadline(), ..Options::default() };
+    let site = Site::connect("west", Client::connect_to_cluster([west.node.address.clone()], options));
+    let replayed = site.replay(&saved.into_inner().unwrap(), None, false).await.unwrap();
+    assert_eq!((replayed.written, replayed.conflicts.len()), (1, 101));
+    assert_eq!(redis(&west, "GET session;LLEN queue"), "$3 ann :0 +OK ");
 }

@@ -15,6 +15,9 @@ use crate::metadata;
 use crate::names::{self, Names, Shown};
 use crate::site::Side;
 
+/// The largest value of an export. Stores accept larger ones, which are saved in several parts.
+const PART_BYTES: usize = 4 << 20;
+
 /// The last change of a key on a former primary. Keys and values are in their stored form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -97,7 +100,7 @@ impl Discarded {
     /// Its fields and directory records as the pairs of an export, which has a checksum.
     ///
     /// # Errors
-    /// A value is larger than a cluster accepts.
+    /// A directory record is larger than a cluster accepts.
     pub fn encode(&self) -> Result<Vec<u8>, ExportError> {
         let (mut out, timestamp) = (Vec::new(), self.timestamp.0.to_be_bytes());
         let mut export = ExportEncoder::begin(&mut out);
@@ -110,8 +113,8 @@ impl Discarded {
         if self.is_metadata {
             export.add(b"m", b"", &mut out)?;
         }
-        self.value.iter().try_for_each(|value| export.add(b"v", value, &mut out))?;
-        self.before.iter().try_for_each(|value| export.add(b"b", value, &mut out))?;
+        self.value.iter().flat_map(parts_of).try_for_each(|part| export.add(b"v", &part, &mut out))?;
+        self.before.iter().flat_map(parts_of).try_for_each(|part| export.add(b"b", &part, &mut out))?;
         self.names.iter().try_for_each(|(key, record)| export.add(key, record, &mut out))?;
         export.finish(&mut out);
         Ok(out)
@@ -128,13 +131,25 @@ impl Discarded {
                 b"m" => change.is_metadata = true,
                 b"o" => change.origin = Origin::decode(value)?,
                 b"u" => change.is_before_unknown = true,
-                b"v" => change.value = Some(Bytes::copy_from_slice(value)),
-                b"b" => change.before = Some(Bytes::copy_from_slice(value)),
+                b"v" => change.value = Some(joined(change.value.take(), value)),
+                b"b" => change.before = Some(joined(change.before.take(), value)),
                 key => change.names.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))),
             }
         }
         (change.encode().ok()? == bytes).then_some(change)
     }
+}
+
+/// An empty value has one part.
+fn parts_of(value: &Bytes) -> Vec<Bytes> {
+    let starts = (0..value.len().max(1)).step_by(PART_BYTES);
+    starts.map(|start| value.slice(start..value.len().min(start + PART_BYTES))).collect()
+}
+
+fn joined(earlier: Option<Bytes>, part: &[u8]) -> Bytes {
+    let mut value = Vec::from(earlier.unwrap_or_default());
+    value.extend_from_slice(part);
+    value.into()
 }
 
 /// Fences `old`, and saves its changes after `since`.

@@ -161,6 +161,7 @@ impl Side<'_> {
         let options = self.site.client().options();
         unit.len() + SPARE_KEYS <= options.transaction_keys_max
             && bytes_of(unit) + SPARE_BYTES <= options.transaction_bytes_max
+            && unit.iter().all(|(_, it)| it.value.as_ref().is_none_or(|value| value.len() <= options.value_bytes_max))
     }
 
     /// The fates of the keys of `units`, by the index of their change.

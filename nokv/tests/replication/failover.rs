@@ -153,3 +153,22 @@ async fn a_collection_that_exceeds_a_transaction_keeps_no_other_key_from_being_r
     assert_eq!((replayed.written, replayed.conflicts.len()), (1, 101));
     assert_eq!(redis(&west, "GET session;LLEN queue"), "$3 ann :0 +OK ");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_rejoin_saves_values_above_the_default_limit() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    let options = Options { value_bytes_max: 8 << 20, deadline: east.client.deadline(), ..Options::default() };
+    let (client, large) = (Client::connect_to_cluster([east.node.address.clone()], options), "v".repeat((4 << 20) + 1));
+    client.put("shrunk", large.clone()).await.unwrap();
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    client.put("shrunk", "v").await.unwrap();
+    client.put("large", large.clone()).await.unwrap();
+    does(&west.command("replication promote --accept-loss"));
+    let file = east.data.path().join("saved").display().to_string();
+    does(&east.with(&west, &format!("rejoin --accept-loss --save {file}")));
+    assert!(std::fs::read_to_string(&file).unwrap().contains(&format!("\"{large}\"")));
+
+    let replayed = does(&west.command(&format!("replication replay {file} --skip-conflicts")));
+    assert!(replayed.contains("written: 1,") && replayed.contains("key \"large\""), "{replayed}");
+    assert_eq!(west.client.get("shrunk").await.unwrap().unwrap(), "v");
+}

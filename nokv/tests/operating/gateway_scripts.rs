@@ -60,14 +60,17 @@ fn a_stopped_script_discards_its_whole_transaction() {
     let node = Node::start(dir.path(), &["--status-addr", "off"]);
     let gateway = Gateway::start(&node);
     let mut connection = gateway.connect();
-    connection.expect(&[
-        ("MSET alice 100 bob 0", "+OK"),
-        ("MULTI", "+OK"),
-        ("DECRBY alice 10", "+QUEUED"),
-        ("EVAL \"redis.call('INCRBY', 'bob', 10) return #('x'):rep(1e6):rep(100)\" 0", "+QUEUED"),
-    ]);
-    let refused = connection.ask("EXEC");
-    assert!(refused.starts_with("-EXECABORT") && refused.ends_with("nothing was written"), "{refused}");
+    // The first block runs in a database that was never written.
+    for other in ["GET alice", "DECRBY alice 10"] {
+        connection.expect(&[
+            ("MULTI", "+OK"),
+            (other, "+QUEUED"),
+            ("EVAL \"redis.call('INCRBY', 'bob', 10) return #('x'):rep(1e6):rep(100)\" 0", "+QUEUED"),
+        ]);
+        let refused = connection.ask("EXEC");
+        assert!(refused.starts_with("-EXECABORT") && refused.ends_with("nothing was written"), "{refused}");
+        connection.expect(&[("MSETNX alice 100 bob 0", if other == "GET alice" { ":1" } else { ":0" })]);
+    }
     connection.expect(&[
         ("MGET alice bob", "[100 0]"),
         // As in Redis, a script's own error discards nothing.

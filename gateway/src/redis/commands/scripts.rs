@@ -38,8 +38,6 @@ const RUNNING_MAX: usize = 32;
 const GRACE: Duration = Duration::from_secs(1);
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-/// The address in the refusal that ends a `MULTI` block whose script was stopped.
-pub(crate) const STOPPED_SCRIPT: &str = "a stopped script";
 
 /// How `EVAL` and its like differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,7 +234,8 @@ impl Attempt<'_> {
         match ended {
             Ended::Done(reply) => Ok(reply),
             Ended::Stopped(reason) if self.is_block => {
-                Err(Error::Refused { address: STOPPED_SCRIPT.to_owned(), reason })
+                self.stopped_script = Some(reason.clone());
+                Ok(Reply::error(reason))
             }
             Ended::Invalid(text) | Ended::Stopped(text) => Ok(Reply::error(text)),
             Ended::Starved => Err(no_memory(WAIT_MAX)),

@@ -11,6 +11,7 @@ use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
+use crate::redis::exec::transact::{Batch, Ran};
 use crate::redis::protocol::reply::Reply;
 
 const ACCOUNT_IN_DOUBT: &str =
@@ -76,10 +77,9 @@ impl Connection {
         }
         let mut replies = match (group, &*calls) {
             (Group::Range(range), [call]) => vec![Box::pin(self.run_range(*range, call)).await],
-            (Group::Exec(watched), calls) => vec![match Box::pin(shared.run_exactly(calls, watched)).await? {
-                Some(replies) => Reply::Array(replies),
-                None => Reply::NilArray,
-            }],
+            (Group::Exec(watched), calls) => {
+                vec![Box::pin(shared.run_exactly(calls, watched)).await?.into_exec_reply()]
+            }
             (_, calls) => Budget::new().run(shared.run(calls)).await,
         };
         if calls.iter().any(|call| call.command.writes()) {
@@ -119,8 +119,10 @@ impl Shared {
         let mut attempt = Attempt::of_transaction(self, Strategy::default(), false).await?;
         attempt.is_rehearsal = true;
         let replies = match group {
-            Group::Exec(watched) if !attempt.are_unchanged(watched).await? => vec![Reply::NilArray],
-            Group::Exec(_) => vec![Reply::Array(attempt.run(calls).await?)],
+            Group::Exec(watched) => match attempt.run_batch(Batch::block(calls, watched)).await? {
+                Ran::All(replies) => vec![Reply::Array(replies)],
+                discarded => return Ok(Some(vec![discarded.into_exec_reply()])),
+            },
             _ => attempt.run(calls).await?,
         };
         Ok(attempt.view.changes().is_empty().then_some(replies))

@@ -6,16 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use nokv_client::{Client, Error, Refusal, Result, Timestamp, Versioned};
+use nokv_client::{Client, Refusal, Result, Timestamp, Versioned};
 use nokv_spaces::Value;
 
 use super::serve::Shared;
-use crate::redis::commands::scripts::STOPPED_SCRIPT;
 use crate::redis::commands::table::Command;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
 use crate::redis::exec::key_locks::{KeyLocks, waited_too_long};
-use crate::redis::exec::transact::Batch;
+use crate::redis::exec::transact::{Batch, Ran};
 use crate::redis::exec::view::Key;
 use crate::redis::protocol::decode::{Request, memory_of};
 use crate::redis::protocol::reply::Reply;
@@ -93,24 +92,14 @@ impl Shared {
         Ok(Watched { key, selected, version: version(found.as_ref(), at), at })
     }
 
-    /// Runs all commands as one; `None` if a watched key has changed. An error is the reply to the whole block.
-    pub(crate) async fn run_exactly(
-        self: &Arc<Self>,
-        calls: &[Call],
-        watched: &[Watched],
-    ) -> std::result::Result<Option<Vec<Reply>>, Reply> {
+    /// Runs all commands as one. An error is the reply to the whole block.
+    pub(crate) async fn run_exactly(self: &Arc<Self>, calls: &[Call], watched: &[Watched]) -> Result<Ran, Reply> {
         let all = calls.iter().flat_map(Call::keys).chain(watched.iter().map(|watched| watched.key.clone()));
         let keys: BTreeSet<Key> = all.filter(|_| calls.iter().any(|call| call.command.writes())).collect();
         let turns = KeyLocks::take(self, keys, self.deadline()).await.ok_or_else(waited_too_long)?;
-        let outcome = self.transact_watched(Batch { watched, is_block: true, ..Batch::of(calls) }).await;
+        let outcome = self.transact_watched(Batch::block(calls, watched)).await;
         drop(turns);
-        outcome.map_err(|error| match &error {
-            Error::Refused { address, reason } if address == STOPPED_SCRIPT => {
-                let reason = reason.trim_start_matches("ERR ");
-                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
-            }
-            _ => self.failed(&error),
-        })
+        outcome.map_err(|error| self.failed(&error))
     }
 }
 

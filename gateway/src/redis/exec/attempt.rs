@@ -40,6 +40,8 @@ pub(crate) struct Attempt<'s> {
     pub(crate) is_rehearsal: bool,
     /// See [`super::transact::Batch::is_block`].
     pub(crate) is_block: bool,
+    /// Why a script of the block was stopped. No further command runs.
+    pub(crate) stopped_script: Option<String>,
     pub(crate) reads_ranges: bool,
     /// See [`Serializable::first_expiry_ms`]. Set by the commit.
     pub(crate) first_expiry_ms: Option<u64>,
@@ -57,6 +59,7 @@ impl<'s> Attempt<'s> {
             is_independent: false,
             is_rehearsal: false,
             is_block: false,
+            stopped_script: None,
             reads_ranges: false,
             first_expiry_ms: None,
         }
@@ -184,7 +187,7 @@ impl<'s> Attempt<'s> {
             let reply = self.run_one(call, behind).await?;
             reply.count(&mut held).await?;
             replies.push(reply);
-            rest = behind;
+            rest = if self.stopped_script.is_some() { &[] } else { behind };
         }
         Ok(replies)
     }

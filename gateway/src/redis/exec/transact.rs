@@ -26,10 +26,37 @@ pub(crate) struct Batch<'a> {
     pub(crate) attempts_max: u32,
 }
 
+/// What became of the commands of a batch.
+pub(crate) enum Ran {
+    All(Vec<Reply>),
+    /// None takes effect, because a watched key has changed.
+    WatchedChanged,
+    /// None takes effect, because a script of the block was stopped for this reason.
+    ScriptStopped(String),
+}
+
+impl Ran {
+    pub(crate) fn into_exec_reply(self) -> Reply {
+        match self {
+            Self::All(replies) => Reply::Array(replies),
+            Self::WatchedChanged => Reply::NilArray,
+            Self::ScriptStopped(reason) => {
+                let reason = reason.trim_start_matches("ERR ");
+                Reply::error(format!("EXECABORT Transaction discarded because of: {reason}"))
+            }
+        }
+    }
+}
+
 impl<'a> Batch<'a> {
     /// Commands that take effect in order, retried until the deadline.
     pub(crate) fn of(calls: &'a [Call]) -> Self {
         Self { calls, watched: &[], is_independent: false, is_block: false, attempts_max: u32::MAX }
+    }
+
+    /// The commands between `MULTI` and `EXEC`.
+    pub(crate) fn block(calls: &'a [Call], watched: &'a [Watched]) -> Self {
+        Self { watched, is_block: true, ..Self::of(calls) }
     }
 
     /// Commands of different connections.
@@ -42,14 +69,29 @@ impl<'a> Batch<'a> {
     }
 }
 
+impl Attempt<'_> {
+    /// Runs a batch, and commits nothing.
+    pub(crate) async fn run_batch(&mut self, batch: Batch<'_>) -> Result<Ran> {
+        self.is_block = batch.is_block;
+        if !self.are_unchanged(batch.watched).await? {
+            return Ok(Ran::WatchedChanged);
+        }
+        let replies = self.run(batch.calls).await?;
+        Ok(self.stopped_script.take().map_or(Ran::All(replies), Ran::ScriptStopped))
+    }
+}
+
 impl Shared {
-    /// Runs a batch without watched keys.
+    /// Runs a batch that is no block.
     pub(crate) async fn transact(&self, batch: Batch<'_>) -> Result<Vec<Reply>> {
-        self.transact_watched(batch).await.map(Option::unwrap_or_default)
+        match self.transact_watched(batch).await? {
+            Ran::All(replies) => Ok(replies),
+            Ran::WatchedChanged | Ran::ScriptStopped(_) => Ok(Vec::new()),
+        }
     }
 
-    /// Runs a batch; `None` if a watched key has changed.
-    pub(crate) async fn transact_watched(&self, batch: Batch<'_>) -> Result<Option<Vec<Reply>>> {
+    /// Runs any batch.
+    pub(crate) async fn transact_watched(&self, batch: Batch<'_>) -> Result<Ran> {
         let writes = batch.calls.iter().any(|call| call.command.writes());
         let mut contention = Contention::new(self.gateway.client());
         let (mut used, mut reads_ranges, mut pause) = (BTreeSet::new(), false, None);
@@ -64,17 +106,15 @@ impl Shared {
             // Without writes there is no conflict to avoid, and the user may not be permitted to lock.
             let strategy = Some(contention.next_attempt()).filter(|_| writes).unwrap_or_default();
             let mut attempt = Attempt::of_transaction(self, strategy, batch.is_independent).await?;
-            attempt.is_block = batch.is_block;
             let run = async {
                 if strategy.takes_locks() {
                     Box::pin(attempt.lock_first(batch.keys().chain(used.iter().cloned()).collect())).await?;
                 }
-                if !attempt.are_unchanged(batch.watched).await? {
-                    return Ok(None);
+                let ran = attempt.run_batch(batch).await?;
+                if matches!(ran, Ran::All(_)) {
+                    attempt.commit().await?;
                 }
-                let replies = attempt.run(batch.calls).await?;
-                attempt.commit().await?;
-                Ok(Some(replies))
+                Ok::<_, Error>(ran)
             };
             let error = match run.await {
                 // The locks on keys that only an earlier attempt used may have exceeded the limit.

@@ -508,14 +508,20 @@ fn a_write_that_outlasts_the_deletion_of_its_account_is_not_acknowledged() {
     in_block.send(slow_write("other"));
     in_block.0.read_line(&mut String::new()).unwrap();
     in_block.send(["EXEC"]);
-    redis.send(slow_write("key"));
+    // One packet, so that the reads run together with the write.
+    let script = slow_write("key")[1];
+    redis.0.get_mut().write_all(format!("EXISTS key\r\nEVAL \"{script}\" 1 key\r\nEXISTS key\r\n").as_bytes()).unwrap();
     let status = served.ask("DELETE", "/accounts/shop", &[], "").status;
-    for mut connection in [redis, in_block] {
-        let mut reply = String::new();
-        connection.0.read_line(&mut reply).unwrap();
-        // A null would tell the client that it may repeat the block.
-        assert!(status == 409 && reply != "*-1\r\n" || reply.starts_with('-'), "{status}: {reply}");
+    let mut replies = redis.0.lines().map(Result::unwrap);
+    let [before, written, behind] = [(); 3].map(|()| replies.next().unwrap());
+    assert!(status == 409 || written.starts_with('-'), "{status}: {written}");
+    for read in [before, behind] {
+        assert!(!read.contains("account may have been deleted"), "{read}");
     }
+    let mut reply = String::new();
+    in_block.0.read_line(&mut reply).unwrap();
+    // A null would tell the client that it may repeat the block.
+    assert!(status == 409 && reply != "*-1\r\n" || reply.starts_with('-'), "{status}: {reply}");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::limits::budget::Budget;
 use crate::redis::commands::ranges::Range;
 use crate::redis::exec::attempt::Attempt;
 use crate::redis::exec::call::Call;
+use crate::redis::exec::execute::not_executed;
 use crate::redis::exec::transact::{Batch, Ran};
 use crate::redis::protocol::reply::Reply;
 
@@ -83,7 +84,7 @@ impl Connection {
             (_, calls) => Budget::new().run(shared.run(calls)).await,
         };
         if calls.iter().any(|call| call.command.writes()) {
-            shared.confirm_account(&mut replies).await;
+            shared.confirm_account(calls, &mut replies).await;
         }
         if replies.last().is_some_and(Reply::ends_pipeline) {
             return Ok(Some(replies));
@@ -95,9 +96,21 @@ impl Connection {
 impl Shared {
     /// The deletion of an account waits only as long as a login is trusted. A write that ends later may be discarded
     /// with the account, so it is acknowledged only if the account still exists.
-    async fn confirm_account(&self, replies: &mut [Reply]) {
-        if replies.iter().any(acknowledges) && self.check_login().await.is_err() {
-            for reply in replies.iter_mut().filter(|reply| acknowledges(reply)) {
+    ///
+    /// Reads before such a write keep their replies. Those behind it fail, as behind any write with an unknown outcome.
+    async fn confirm_account(&self, calls: &[Call], replies: &mut [Reply]) {
+        // The one reply of a block stands for all its commands.
+        let is_one = replies.len() == 1;
+        let writes = |place: usize| is_one || calls.get(place).is_some_and(|call| call.command.writes());
+        let first = replies.iter().enumerate().position(|(place, reply)| writes(place) && acknowledges(reply));
+        let Some(first) = first else { return };
+        if self.check_login().await.is_ok() {
+            return;
+        }
+        for (place, reply) in replies.iter_mut().enumerate().skip(first) {
+            if !writes(place) {
+                *reply = not_executed();
+            } else if acknowledges(reply) {
                 *reply = Reply::error(ACCOUNT_IN_DOUBT);
             }
         }

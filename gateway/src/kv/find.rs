@@ -95,7 +95,7 @@ pub(crate) async fn find(
                     if tie.as_ref() == Some(&value) {
                         continue;
                     }
-                    return area.confirm_absence(client).await.map(|()| page);
+                    return confirm(client, &area, index, at).await.map(|()| page);
                 }
                 tie = (is_range && is_long(&value) && compared.as_ref() != Some(&value)).then_some(value);
                 let value = (!listing.keys_only).then_some(entry.value);
@@ -107,7 +107,16 @@ pub(crate) async fn find(
             }
         }
     }
-    area.confirm_absence(client).await.map(|()| page)
+    confirm(client, &area, index, at).await.map(|()| page)
+}
+
+/// Fails if a query has outlasted the bucket's record, and the bucket or the index is gone.
+async fn confirm(client: &Client, area: &Area, index: &Index, at: Timestamp) -> Result<()> {
+    area.confirm_absence(client).await?;
+    match Box::pin(area.current(client)).await? {
+        Area::Bucket(bucket) => usable(&bucket, &index.name, at).map(drop),
+        Area::Plain => Ok(()),
+    }
 }
 
 /// The ranges of the entries that earlier pages have not read, in the order of the listing.

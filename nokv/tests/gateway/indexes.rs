@@ -151,6 +151,22 @@ fn an_index_that_comes_later_misses_nothing_that_was_written_meanwhile() {
 }
 
 #[test]
+fn a_gateway_that_still_uses_a_dropped_index_misses_no_write() {
+    let served = Served::start(2);
+    with_indexes(&served, &json!([{"name": "email", "path": "/email", "unique": true}]));
+    assert_eq!(put(&served, 1, "ann", &json!({"email": "a"})), 204);
+    assert_eq!(with_indexes(&served, &json!([{"name": "email", "path": "/email"}])), 204);
+    assert_eq!(put(&served, 0, "bob", &json!({"email": "b"})), 204);
+    let found = served.gateways[1].ask("GET", &format!("{USERS}/kv?index=email&equals=b"), &[], "");
+    assert!(found.status == 503 || found.json()["items"][0]["key"] == "bob", "{found:?}");
+
+    // It refuses nothing any more.
+    with_indexes(&served, &json!([]));
+    assert_eq!(put(&served, 0, "twin", &json!({"email": "a"})), 204);
+    assert_eq!(put(&served, 0, "long", &json!({"email": "x".repeat(2_000)})), 204);
+}
+
+#[test]
 fn a_document_that_an_index_cannot_read_is_refused() {
     let served = Served::start(1);
     with_indexes(&served, &json!([{"name": "email", "path": "/email", "unique": true}]));

@@ -148,6 +148,17 @@ impl Area {
         }
     }
 
+    /// Fails if the bucket's name led to another bucket at `at`. This one would look empty then.
+    pub(crate) async fn check_same_at(&self, client: &Client, at: Timestamp) -> Result<()> {
+        match self {
+            Self::Bucket(known) if at < known.version => {
+                let then = Box::pin(known.name.space_at(client, at)).await?;
+                if then.is_some_and(|space| space != known.layout.space) { Err(KvError::BucketDeleted) } else { Ok(()) }
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// `client`, for as long as the history lasts in which the bucket was looked up.
     pub(crate) fn client(&self, client: &Client) -> Client {
         match self {

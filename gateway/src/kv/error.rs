@@ -51,8 +51,8 @@ pub(crate) enum KvError {
         /// The bucket's own.
         stored: String,
     },
-    /// The bucket was deleted after the request began. Create it, and send the request again.
-    #[error("bucket not found: it was deleted while the request was in progress")]
+    /// The bucket was deleted after the request began, or after the version that it reads at. Begin again.
+    #[error("bucket not found: it was deleted while the request was in progress, or after the requested version")]
     BucketDeleted,
     /// Another key has a value that may be there once only. Take another value, or change that key first.
     #[error("duplicate value in unique index {index:?}: another key has the same value as {:?}", ShownKey::new(.key))]

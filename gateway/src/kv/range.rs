@@ -53,6 +53,7 @@ impl Listing {
 /// The next page of `listing` as of `at`.
 pub(crate) async fn page(client: &Client, area: &Area, listing: &Listing, at: Timestamp) -> Result<Page> {
     let client = &area.client(client);
+    area.check_same_at(client, at).await?;
     let mut ranges = area.ranges(&listing.rest());
     if listing.reverse {
         ranges.reverse();

@@ -20,6 +20,7 @@ pub(crate) async fn get(client: &Client, area: &Area, key: &Bytes, at: Option<Ti
     let whole_key = area.key(key)?;
     if let Some(at) = at {
         check_past(client, at).await?;
+        area.check_same_at(client, at).await?;
     }
     let Some(found) = client.get_with_version_at(whole_key, at.unwrap_or(Timestamp::MAX)).await? else {
         return area.confirm_absence(client).await.map(|()| None);
@@ -41,6 +42,7 @@ pub(crate) async fn get_many(
     at: Timestamp,
 ) -> Result<BTreeMap<Bytes, Entry>> {
     let client = &area.client(client);
+    area.check_same_at(client, at).await?;
     let mut entries = BTreeMap::new();
     let mut bytes = 0;
     for keys in keys.chunks(KEYS_AT_ONCE) {

@@ -89,11 +89,19 @@ fn a_removed_bucket_is_gone_for_every_gateway_and_its_name_begins_anew() {
     served.ask("PUT", CARTS, &[], "");
     assert_eq!(served.gateways[1].ask("PUT", &key, &[], "1").status, 204);
     assert_eq!(served.ask("GET", "/accounts/shop/buckets", &[], "").json(), json!({"buckets": ["carts"]}));
+    let at = served.ask("POST", "/timestamp", &[], "").json()["version"].as_str().unwrap().to_owned();
     assert_eq!(served.ask("DELETE", CARTS, &[], "").status, 204);
     assert_eq!(served.gateways[1].ask("PUT", &key, &[], "2").status, 404, "it has waited for those who remember");
     assert_eq!(served.ask("DELETE", CARTS, &[], "").status, 404);
     served.ask("PUT", CARTS, &[], "");
     assert_eq!(served.ask("GET", &key, &[], "").status, 404);
+
+    // The new bucket does not answer for the old one.
+    for path in ["kv/alice", "kv", "export"] {
+        assert_eq!(served.ask("GET", &format!("{CARTS}/{path}?at={at}"), &[], "").json()["type"], "no_such_bucket");
+    }
+    let commit = json!({"read_at": at, "reads": ["alice"], "then": [{"put": {"key": "bob", "value": "1"}}]});
+    assert_eq!(served.json(&format!("{CARTS}/txn"), &commit).json()["type"], "no_such_bucket");
 }
 
 #[test]

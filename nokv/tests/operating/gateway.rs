@@ -85,6 +85,31 @@ impl Connection {
 }
 
 #[test]
+fn a_full_disk_refuses_only_the_commands_that_add_data() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let pairs: Vec<_> = (0..20).map(|number| format!("k{number} 1")).collect();
+    assert_eq!(Gateway::start(&node).connect().ask(&format!("MSET a 1 {}", pairs.join(" "))), "+OK");
+    node.stop();
+    let node = Node::start(dir.path(), &["--status-addr", "off", "--disk-reserve-mib", "4000000000"]);
+    let gateway = Gateway::start(&node);
+    let mut connection = gateway.connect();
+    harness::until("the disk is full", || connection.ask("SET b 1").contains("nearly full"));
+    connection.send("GET a\r\nSET b 1\r\nDEL a");
+    assert_eq!(connection.reply(), "1");
+    assert!(connection.reply().contains("nearly full"));
+    assert_eq!(connection.reply(), ":1");
+
+    // Single commands of several connections share a transaction.
+    let mut writers = [(); 4].map(|()| gateway.connect());
+    for number in 0..20 {
+        writers.iter_mut().for_each(|writer| writer.send("SET b 1"));
+        assert_eq!(connection.ask(&format!("DEL k{number}")), ":1");
+        assert!(writers.iter_mut().all(|writer| writer.reply().contains("nearly full")));
+    }
+}
+
+#[test]
 fn without_permissions_an_account_is_a_name_that_has_its_own_databases() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off"]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use nokv_client::{Error, InvalidInput, Result};
+use nokv_client::{Error, ErrorCode, InvalidInput, Result};
 
 use super::attempt::Attempt;
 use super::call::Call;
@@ -83,6 +83,7 @@ impl Shared {
         }
         match self.transact(Batch { attempts_max: 1, ..Batch::unordered(&calls) }).await {
             Err(Error::Aborted { .. } | Error::Locked { .. } | Error::InvalidInput(_)) => {}
+            Err(error) if error.code() == ErrorCode::DiskFull => {}
             outcome => return outcome.unwrap_or_else(|error| self.failed_all(&calls, &error)),
         }
         let mut by_key: BTreeMap<Option<Key>, (Vec<usize>, Vec<Call>)> = BTreeMap::new();
@@ -104,6 +105,7 @@ impl Shared {
         match self.transact(Batch::unordered(calls)).await {
             // A collection grows by many elements at once.
             Err(Error::InvalidInput(InvalidInput::TransactionTooLarge { .. })) => self.run_together(calls).await,
+            Err(error) if calls.len() > 1 && error.code() == ErrorCode::DiskFull => self.run_together(calls).await,
             outcome => outcome.unwrap_or_else(|error| self.failed_all(calls, &error)),
         }
     }
@@ -115,9 +117,10 @@ impl Shared {
 }
 
 /// Whether some of the commands that failed together may be served by themselves. On a standby, those that read are.
+/// On a full disk, those that delete are too.
 fn may_succeed_alone(error: &Error) -> bool {
     matches!(error, Error::Aborted { .. } | Error::InvalidInput(InvalidInput::TransactionTooLarge { .. }))
-        || error.code() == nokv_client::ErrorCode::ReadOnly
+        || matches!(error.code(), ErrorCode::ReadOnly | ErrorCode::DiskFull)
 }
 
 /// Runs each of `calls` by itself, until the cluster does not serve one. Those behind it are not run then: libraries

@@ -66,7 +66,11 @@ impl Transaction {
     /// As [`Transaction::get_for_update`].
     pub async fn lock_writes(&mut self) -> Result<()> {
         let keys: Vec<Bytes> = self.writes.keys().cloned().collect();
-        self.lock_keys(keys).await
+        self.lock_keys(keys).await?;
+        if let Some(held) = &mut self.held {
+            held.written_unlocked.clear();
+        }
+        Ok(())
     }
 }
 

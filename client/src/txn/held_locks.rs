@@ -35,6 +35,8 @@ pub(crate) struct HeldLocks {
     pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
     /// User keys that may be locked although the transaction does not count on it.
     pub(crate) doubtful: BTreeSet<Bytes>,
+    /// User keys that were written while they were not locked. A later lock does not replace their check for conflicts.
+    pub(crate) written_unlocked: BTreeSet<Bytes>,
     /// The newest timestamp with which keys were locked.
     pub(crate) for_update_ts: Timestamp,
     heart_beat: Option<AbortHandle>,
@@ -50,6 +52,7 @@ impl HeldLocks {
             keys: BTreeSet::new(),
             granted_at: BTreeMap::new(),
             doubtful: BTreeSet::new(),
+            written_unlocked: BTreeSet::new(),
             for_update_ts: start_ts,
             heart_beat: None,
         }
@@ -65,7 +68,10 @@ impl HeldLocks {
         if self.keys.is_empty() {
             return LockedBefore::default();
         }
-        LockedBefore { for_update_ts: self.for_update_ts, keys: self.keys.clone(), granted_at: self.granted_at.clone() }
+        let keys: BTreeSet<Bytes> = self.keys.difference(&self.written_unlocked).cloned().collect();
+        let mut granted_at = self.granted_at.clone();
+        granted_at.retain(|key, _| keys.contains(key));
+        LockedBefore { for_update_ts: self.for_update_ts, keys, granted_at }
     }
 
     /// Begins to prolong the lock of the primary, unless that is being done.

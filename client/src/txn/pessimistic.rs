@@ -19,7 +19,8 @@ use crate::error::Result;
 impl Client {
     /// Begins a pessimistic transaction: [`Transaction::get_for_update`] and [`Transaction::lock_keys`] lock keys
     /// immediately, and other transactions wait for them. Locks are held until the transaction ends or is dropped.
-    /// Writing a key without locking it causes a write conflict if another transaction has written it since the start.
+    /// Writing a key without locking it causes a write conflict if another transaction has written it since the start,
+    /// even if the key is locked afterwards.
     ///
     /// Use it for keys under high contention. Where conflicts are rare, [`Client::begin`] is faster.
     ///
@@ -118,8 +119,13 @@ impl Transaction {
     async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(key)).collect();
         let mut outcome = new.iter().try_for_each(|key| self.lock_key(key)).map(|()| BTreeMap::new());
-        if let (Ok(_), Some(held)) = (&outcome, &mut self.held) {
-            outcome = self.client.lock_for(held, keys.clone(), returns_values).await;
+        if let Some(held) = &mut self.held {
+            for key in &new {
+                held.written_unlocked.remove(*key);
+            }
+            if outcome.is_ok() {
+                outcome = self.client.lock_for(held, keys.clone(), returns_values).await;
+            }
         }
         if outcome.is_err() {
             new.into_iter().for_each(|key| self.unlock_key(key));

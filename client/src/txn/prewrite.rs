@@ -216,7 +216,7 @@ fn prewrite_request(
     let locked = &transaction.locked;
     if !locked.for_update_ts.is_zero() {
         request.for_update_ts = locked.for_update_ts.0;
-        // What is not locked yet is checked as in any other transaction.
+        // What was written without a lock is checked as in any other transaction.
         let action = |item: &LocatedMutation| match locked.keys.contains(&item.key.user) {
             true => PessimisticAction::DoPessimisticCheck.into(),
             false => PessimisticAction::DoConstraintCheck.into(),

@@ -210,7 +210,7 @@ impl Transaction {
     /// # Errors
     /// As [`Transaction::put`].
     pub fn lock_key(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
-        if self.writes.contains_key(key.as_ref()) {
+        if matches!(self.writes.get(key.as_ref()), Some(OwnWrite::Put(_) | OwnWrite::Delete)) {
             return Ok(());
         }
         self.buffer(Mutation::lock(key))
@@ -307,6 +307,11 @@ impl Transaction {
             return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
         }
         self.bytes = bytes;
+        if let Some(held) = &mut self.held
+            && !held.keys.contains(&mutation.key)
+        {
+            held.written_unlocked.insert(mutation.key.clone());
+        }
         self.writes.insert(mutation.key, mutation.write.into_own());
         Ok(())
     }

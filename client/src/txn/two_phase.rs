@@ -58,6 +58,7 @@ pub(crate) struct TwoPhase {
 pub(crate) struct LockedBefore {
     /// The newest timestamp with which they were taken; zero for an optimistic transaction.
     pub(crate) for_update_ts: Timestamp,
+    /// Those that were locked before they were written. All others are checked against the start timestamp.
     pub(crate) keys: BTreeSet<Bytes>,
     /// See [`super::held_locks::HeldLocks::granted_at`].
     pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nokv_client::RpcError;
+use nokv_client::{AbortReason, Error, RpcError};
 use nokv_engine::Engine;
 use nokv_percolator::{Key, PessimisticLock, Timestamp};
 use nokv_proto::kvrpcpb::{PessimisticLockKeyResult, PessimisticLockRequest, PessimisticLockResponse};
@@ -129,4 +129,30 @@ async fn a_cancelled_lock_request_leaves_no_lock() {
     drop(transaction);
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(cluster.locked().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_does_not_hide_the_conflict_of_an_earlier_write() {
+    for write in ["put", "delete", "lock_key"] {
+        for has_rival in [false, true] {
+            let cluster = Cluster::new();
+            let client = cluster.client();
+            let mut transaction = client.begin_pessimistic().await.unwrap();
+            let written = match write {
+                "put" => transaction.put("apple", "1"),
+                "delete" => transaction.delete("apple"),
+                _ => transaction.lock_key("apple"),
+            };
+            written.unwrap();
+            if has_rival {
+                client.put("apple", "rival").await.unwrap();
+            }
+            transaction.get_for_update("apple").await.unwrap();
+            let outcome = transaction.commit().await;
+            let conflicts = matches!(outcome, Err(Error::Aborted { reason: AbortReason::Conflict { .. }, .. }));
+            assert_eq!((conflicts, outcome.is_ok()), (has_rival, !has_rival), "{write}: {outcome:?}");
+            client.drain().await;
+            assert!(cluster.locked().is_empty(), "{write}");
+        }
+    }
 }

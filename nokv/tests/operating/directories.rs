@@ -63,6 +63,17 @@ fn a_programs_directory_is_read_written_and_copied() {
 }
 
 #[test]
+fn an_export_says_that_it_omits_spaces() {
+    let folder = TempDir::new().unwrap();
+    let [dir, first, second] = ["data", "first", "second"].map(|name| folder.path().join(name));
+    says(&dir, &["put", "apple", "red"]);
+    assert_eq!(db(&dir, &["export", first.to_str().unwrap()]).2, "");
+    Db::open(&dir).unwrap().space("users").unwrap().put("ann", "1").unwrap();
+    let (code, _, note) = db(&dir, &["export", second.to_str().unwrap()]);
+    assert!(code == 0 && note.contains("spaces") && note.contains("nokv db checkpoint"), "{code} {note}");
+}
+
+#[test]
 fn commands_keep_the_history_of_a_program() {
     let folder = TempDir::new().unwrap();
     let [dir, copy] = ["data", "copy"].map(|name| folder.path().join(name));

@@ -90,7 +90,7 @@ enum DbCommand {
         /// Destination directory; must not exist
         to: PathBuf,
     },
-    /// Export all key-value pairs to a file; for a node, the transactional keys of its regions
+    /// Export the plain keys to a file, without spaces; for a node, the transactional keys of its regions
     Export {
         /// Output file; - for standard output
         file: PathBuf,
@@ -394,10 +394,15 @@ fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
     Ok(answer.with_notes(note))
 }
 
-/// Returns the number of pairs, and what the export of a node lacks.
+/// Returns the number of pairs, and what the export lacks.
 fn export_to(opened: &Opened, out: impl Write) -> Result<(u64, Option<String>), Failure> {
     let node = match opened {
-        Opened::Program(db) => return Ok((db.snapshot().iter().export(out)?, None)),
+        Opened::Program(db) => {
+            // A damaged list of spaces must not prevent the export of plain keys.
+            let has_spaces = !db.spaces().is_ok_and(|names| names.is_empty());
+            let note = "the spaces of this database are not exported; use `nokv db checkpoint` for a complete copy";
+            return Ok((db.snapshot().iter().export(out)?, has_spaces.then(|| note.to_owned())));
+        }
         Opened::Node(node) => node,
     };
     let (pairs, pending) = node.export(out).map_err(Failure::error)?;

@@ -4,15 +4,13 @@
 use std::ops::RangeBounds;
 use std::time::Duration;
 
-use nokv_engine::{Cf, Engine as _, KeyRange, WriteBatch};
+use nokv_engine::{Cf, Engine as _, KeyRange, WriteBatch, raft_keys};
 
 use crate::range::encoded_bounds;
 use crate::{Db, Error, Result};
 
 /// Interval over which the engine judges whether the store is idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The reserved key of [`nokv_engine::raft_keys`], which no record has.
-const UNUSED_KEY: &[u8] = &[0];
 
 impl Db {
     /// The last step of opening to write. Small files are merged here and not in the background, since the programs
@@ -44,7 +42,7 @@ impl Db {
         // Whether it failed shows with the next write: then the engine takes none any more.
         // This one changes nothing, so it needs no order with commits.
         let mut batch = WriteBatch::new();
-        batch.delete(Cf::Raft, UNUSED_KEY);
+        batch.delete(Cf::Raft, &raft_keys::UNUSED_KEY);
         self.store().engine.write(&batch, true)?;
         self.persist()
     }

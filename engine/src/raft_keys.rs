@@ -53,6 +53,10 @@ const FENCE: u8 = 0x19;
 const GROUP_KEY_BYTES: usize = 9;
 const ENTRY_KEY_BYTES: usize = 17;
 
+/// The reserved key. It never has a value, so deleting it is a write that changes nothing.
+#[doc(hidden)]
+pub const UNUSED_KEY: [u8; 1] = [0];
+
 /// The key of the store's identity record (which cluster and store this directory belongs to).
 pub const fn store_ident_key() -> [u8; 1] {
     [STORE_IDENT]

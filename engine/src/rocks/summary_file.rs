@@ -19,9 +19,9 @@ use rocksdb::{DB, WriteBatchIteratorCf, properties};
 
 use super::engine::Shared;
 use super::options::RocksOptions;
-use super::synced::UNUSED_KEY;
 use crate::Cf;
 use crate::failpoint::{self, SUMMARIES_MISS_LOG};
+use crate::raft_keys::UNUSED_KEY;
 use crate::summaries::Summaries;
 
 const NAME: &str = "SUMMARIES";

@@ -6,11 +6,9 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use super::engine::Shared;
+use crate::raft_keys::UNUSED_KEY;
 use crate::watermark::Marks;
 use crate::{Cf, Error, Result, WriteBatch};
-
-/// The key of [`Cf::Raft`] that is reserved, and never has a value.
-pub(super) const UNUSED_KEY: [u8; 1] = [0];
 
 /// The beginning of a manifest. Manifests are only appended to, and each has a higher number than the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

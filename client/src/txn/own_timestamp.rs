@@ -42,6 +42,13 @@ pub(crate) struct OwnTimestamp {
     pub(crate) secondaries: Option<Vec<Bytes>>,
 }
 
+impl OwnTimestamp {
+    /// True if a deadline has lowered the ceiling. A store may refuse this request and still grant others.
+    pub(crate) fn is_narrow(&self) -> bool {
+        self.ceiling < self.floor.later(AHEAD_MAX_MS)
+    }
+}
+
 /// The newest commit timestamp that a store chose for this client. Every later transaction begins above it.
 #[derive(Debug, Default)]
 pub(crate) struct NewestCommit(Mutex<Position>);

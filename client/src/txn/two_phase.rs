@@ -211,7 +211,7 @@ impl Client {
             self.commit_secondaries(&transaction, commit_ts, touched.keys).await;
             return Ok(commit_ts);
         }
-        if touched.could_decide {
+        if touched.could_decide && own.as_ref().is_some_and(|own| !own.is_narrow()) {
             self.inner.own_timestamp_pause.begin();
         }
         match self.commit_primary(&transaction, touched.bound, &mut budget).await {

@@ -75,6 +75,18 @@ async fn an_undetermined_blind_write_does_not_overtake_a_later_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refusal_of_a_hasty_write_does_not_slow_down_others() {
+    let (cluster, client) = choosing();
+    cluster.state.lock().can_choose = false;
+    client.with_deadline(Duration::from_secs(1)).put("apple", "1").await.unwrap();
+    client.drain().await;
+    cluster.state.lock().can_choose = true;
+    cluster.take_trace();
+    client.put("apple", "2").await.unwrap();
+    assert_eq!(calls(&cluster), ["KvPrewrite"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_within_a_request_draws_its_timestamps_together() {
     let (cluster, client) = choosing();
     let mut transaction = client.begin_within_request().await.unwrap();

@@ -183,10 +183,12 @@ impl<E: Engine> Store<E> {
 
     /// Lets others read a commit of so many keys that the engine has, and returns its number.
     pub(crate) fn publish(&self, keys: usize, commit_ts: Timestamp) -> u64 {
+        // First, so that a sync by whoever has read this commit covers it.
+        let number = self.syncs.count_written();
         self.published.store(commit_ts.0, Ordering::SeqCst);
         self.counters.commits.fetch_add(1, Ordering::Relaxed);
         self.counters.records.fetch_add(keys as u64, Ordering::Relaxed);
-        self.syncs.count_written()
+        number
     }
 
     /// Writes as soon as the engine has room, or not at all.

@@ -138,8 +138,8 @@ impl<E: Engine> Transaction<E> {
         self.write(key.as_ref(), Write::Lock)
     }
 
-    /// Commits all writes at once and returns the commit timestamp. Without writes there is nothing to do: the
-    /// timestamp of its reads is returned.
+    /// Commits all writes at once and returns the commit timestamp. Without writes it returns the timestamp of its
+    /// reads; with [`Durability::Sync`], once all earlier commits are on disk.
     ///
     /// # Errors
     /// [`Error::Conflict`]: nothing was written, retry the transaction. [`Error::Disk`]: the outcome is unknown, reopen
@@ -155,6 +155,10 @@ impl<E: Engine> Transaction<E> {
     /// As [`Transaction::commit`].
     pub fn commit_with(self, durability: Durability) -> Result<Timestamp> {
         if self.writes.is_empty() {
+            // Commits are visible before they are synced, and the caller may act on what it has read.
+            if durability == Durability::Sync {
+                self.db.persist()?;
+            }
             return Ok(self.start_ts());
         }
         let writes = self.writes.into_sorted().into_iter().map(|(key, write)| (Key::from_encoded(key), write));

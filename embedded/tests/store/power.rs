@@ -83,6 +83,18 @@ fn commits_that_share_a_sync_are_there_when_they_return() {
     }
 }
 
+/// A program that finds its work done reports success, and writes nothing.
+#[test]
+fn what_a_synced_transaction_has_read_survives() {
+    let engine = MemoryEngine::new();
+    let db = Db::over(engine.clone()).unwrap();
+    db.stop_background_work();
+    // The state of any commit while it waits for its sync.
+    commit(&db, 1, Durability::Buffered).unwrap();
+    assert!(db.update(|txn| txn.get("a")).unwrap().is_some());
+    assert_eq!(commits(&Db::over(engine.crash(0)).unwrap()), 1);
+}
+
 #[test]
 fn after_a_failed_sync_nothing_more_is_written_and_reads_go_on() {
     let engine = MemoryEngine::new();

@@ -206,10 +206,12 @@ impl<E: Engine> Space<E> {
         let key = key.as_ref();
         let whole_key = self.checked_key(key)?;
         let store = self.db.store();
+        // Before the read: by a later time, an entry that was renewed in between would seem to have expired.
+        let now = store.present();
         let (bytes, at) = store.get(Key::encode(&whole_key))?;
         self.check(at)?;
         let Some(bytes) = bytes else { return Ok(None) };
-        read(key, &bytes, store.spaces.judge(store.present()))
+        read(key, &bytes, store.spaces.judge(now))
     }
 
     /// Sets `key` to `value` in its own transaction, which never conflicts, and returns the commit timestamp. Clears

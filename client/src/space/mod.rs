@@ -152,12 +152,21 @@ impl Space {
     /// As [`Space::get`].
     pub async fn get_with_ttl(&self, key: impl AsRef<[u8]>) -> Result<Option<WithTtl>> {
         let whole_key = self.checked_key(key.as_ref())?;
-        let whole_key = &whole_key;
-        let Some(bytes) = self.run(|client| async move { client.get(whole_key).await }).await? else { return Ok(None) };
+        let Some(bytes) = self.newest(&whole_key).await? else { return Ok(None) };
         // Only an entry that ends needs a timestamp.
         let ends = understood(key.as_ref(), Value::decode_entry(&bytes))?.ends_at_ms.is_some();
         let now = if ends { self.client.timestamp().await? } else { Timestamp::ZERO };
+        let found = read(key.as_ref(), &bytes, now)?;
+        if found.is_some() || !ends {
+            return Ok(found);
+        }
+        // It may have been renewed between the read and the timestamp.
+        let Some(bytes) = Box::pin(self.newest(&whole_key)).await? else { return Ok(None) };
         read(key.as_ref(), &bytes, now)
+    }
+
+    async fn newest(&self, whole_key: &Bytes) -> Result<Option<Bytes>> {
+        self.run(|client| async move { client.get(whole_key).await }).await
     }
 
     /// Sets `key` to `value` in its own transaction, and returns the commit timestamp. Clears any previous time to

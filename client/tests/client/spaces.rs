@@ -49,6 +49,23 @@ async fn an_entry_is_there_until_its_time_is_over_and_one_snapshot_never_changes
     assert_eq!(transaction.space(&sessions).get("alice").await.unwrap().unwrap(), "1", "it began before");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_read_finds_an_entry_that_is_renewed_in_time() {
+    let cluster = Cluster::new();
+    let reader = cluster.client().space("leases").await.unwrap();
+    let holder = cluster.client().space("leases").await.unwrap();
+    holder.put_with_ttl("door", "alice", Duration::from_secs(2)).await.unwrap();
+    // It reads the entry, and gets its timestamp only after that entry would have expired.
+    cluster.state.lock().oracle_down = true;
+    let mut reading = Box::pin(reader.get("door"));
+    tokio::time::timeout(Duration::from_millis(100), &mut reading).await.unwrap_err();
+    sleep(Duration::from_millis(100)).await;
+    cluster.state.lock().oracle_down = false;
+    holder.put_with_ttl("door", "alice", MINUTE).await.unwrap();
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(reading.await.unwrap().unwrap(), "alice");
+}
+
 /// However many have expired in between, there are as many entries as were asked for, if there are so many.
 #[tokio::test(start_paused = true)]
 async fn a_limit_counts_what_is_there() {

@@ -158,12 +158,12 @@ impl Client {
     /// Removes the first page of `range`; returns the number of entries, and where the rest begins.
     async fn remove_page(&self, range: &ScanRange) -> Result<(u64, Bytes)> {
         let mut transaction = self.with_isolation(Isolation::Snapshot).begin().await?;
-        let page = transaction.scan(range.clone(), PAGE_ROWS).await?;
+        let page = self.scan_keys_at(range.clone(), PAGE_ROWS, transaction.start_ts()).await?;
         let next = match page.last() {
-            Some((last, _)) if page.len() == PAGE_ROWS => successor(last),
+            Some(last) if page.len() == PAGE_ROWS => successor(last),
             _ => range.end.clone(),
         };
-        page.iter().try_for_each(|(key, _)| transaction.delete(key))?;
+        page.iter().try_for_each(|key| transaction.delete(key))?;
         transaction.commit().await?;
         Ok((page.len() as u64, next))
     }

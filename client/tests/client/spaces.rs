@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::{AbortReason, Client, Error, InvalidInput, Options, Refusal, Result, Space, SpaceRange};
+use nokv_engine::{Cf, WriteBatch};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -141,6 +142,19 @@ async fn sweeping_removes_what_has_expired_and_nothing_that_was_written_anew() {
     assert_eq!(swept.await.unwrap(), Ok(2));
     assert_eq!(all(sessions.iter()).await, ["alice=new"]);
     assert_eq!(all(other.iter()).await, ["key=stays"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_a_space_reads_none_of_its_values() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    client.space("files").await.unwrap().put("large", vec![7_u8; 1 << 20]).await.unwrap();
+    client.drain().await;
+    // Whoever reads the value fails.
+    let mut batch = WriteBatch::new();
+    batch.delete_range(Cf::Default, b"\0", b"\xff\xff");
+    cluster.state.lock().apply(&batch);
+    assert_eq!(client.drop_space("files").await, Ok(true));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,6 +6,7 @@ use nokv_access::KeyRange;
 use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, Limits, Operation, Right, Role, Token, User};
 use nokv_topology::KeyText;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -153,6 +154,41 @@ pub(crate) enum AuditText {
 
 fn on() -> bool {
     true
+}
+
+/// Whether the text of a key is what an unset variable leaves. It means no bound, as `-` does.
+pub(crate) fn is_blank(key: &str) -> bool {
+    matches!(key, "" | "hex:")
+}
+
+/// Describes the fields of a file that widen a grant because they hold no key. An export has none.
+pub(crate) fn blank_bounds(text: &str) -> Vec<String> {
+    fn items<'v>(value: &'v Value, name: &str) -> &'v [Value] {
+        value.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+    }
+    let table: Value = serde_json::from_str(text).unwrap_or_default();
+    let mut found = Vec::new();
+    for role in items(&table, "roles") {
+        let name = role.get("name").and_then(Value::as_str).unwrap_or_default();
+        for grant in items(role, "grants") {
+            for field in ["prefix", "start", "end"] {
+                let is_prefix = field == "prefix";
+                let is_slip = match grant.get(field) {
+                    Some(Value::String(key)) => is_blank(key) || (is_prefix && key == "-"),
+                    // jq writes null for an unset variable. A serializer writes it for all three fields.
+                    Some(Value::Null) => is_prefix && grant.get("start").is_none() && grant.get("end").is_none(),
+                    _ => false,
+                };
+                if is_slip {
+                    let meaning = if is_prefix { "all keys" } else { "a range that is open on this side" };
+                    found.push(format!(
+                        "role {name}: the {field} of a grant is empty; specify a key, or omit the field for {meaning}"
+                    ));
+                }
+            }
+        }
+    }
+    found
 }
 
 impl TableText {
@@ -331,6 +367,7 @@ mod tests {
         let rules = nokv_access::Rules::compile(&table).unwrap();
         assert_eq!(rules.by_token("abc", 0).unwrap().expires_ms, 1_801_353_600_000);
         let again = serde_json::to_string(&TableText::of(&table)).unwrap();
+        assert_eq!(blank_bounds(&again), [""; 0]);
         assert_eq!(TableText::parse(&again), Ok(table));
     }
 

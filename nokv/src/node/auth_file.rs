@@ -9,33 +9,50 @@ use nokv_access::Rules;
 use nokv_proto::accesspb::AccessTable;
 use nokv_server::access::Access;
 use nokv_topology::saved_text;
-use slog::{Logger, error, info};
+use slog::{Logger, error, info, warn};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::auth_text::TableText;
+use crate::auth_text::{TableText, blank_bounds};
 
 /// Interval between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// What a file says.
+pub(crate) struct AuthFile {
+    pub(crate) table: AccessTable,
+    /// A description of each empty prefix or bound.
+    pub(crate) blank_bounds: Vec<String>,
+}
+
+impl AuthFile {
+    /// A node accepts empty bounds, because it must start with the file that it had in release 0.3.
+    pub(crate) fn warn_of_blank_bounds(&self, log: &Logger) {
+        for why in &self.blank_bounds {
+            warn!(log, "a grant in the auth file may allow more than intended"; "why" => why.as_str());
+        }
+    }
+}
 
 /// Reads the file.
 ///
 /// # Errors
 /// The text names the file, and says what is wrong with it.
-pub(crate) fn read(path: &Path) -> Result<AccessTable, String> {
-    let table = read_part(path)?;
-    Rules::compile(&table).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(table)
+pub(crate) fn read(path: &Path) -> Result<AuthFile, String> {
+    let file = read_part(path)?;
+    Rules::compile(&file.table).map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(file)
 }
 
 /// Reads a file that may be a part of a table: its users may have roles that are not in it.
 ///
 /// # Errors
 /// The text names the file, and says what is wrong with it.
-pub(crate) fn read_part(path: &Path) -> Result<AccessTable, String> {
+pub(crate) fn read_part(path: &Path) -> Result<AuthFile, String> {
     let named = |why: &dyn ToString| format!("{}: {}", path.display(), why.to_string());
     let bytes = fs::read(path).map_err(|error| named(&error))?;
     let text = saved_text(&bytes).map_err(|error| named(&error))?;
-    TableText::parse(&text).map_err(|error| named(&error))
+    let table = TableText::parse(&text).map_err(|error| named(&error))?;
+    Ok(AuthFile { table, blank_bounds: blank_bounds(&text) })
 }
 
 /// Takes over what the file says now, once it is right; until then what it said before counts. Runs until it is
@@ -55,8 +72,11 @@ pub(crate) async fn keep_current(access: Access, path: PathBuf, mut last: Access
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
         let taken = match read(&path) {
-            Ok(table) if table == last => continue,
-            Ok(table) => access.take(&table).map_err(|error| error.to_string()).map(|()| last = table),
+            Ok(file) if file.table == last => continue,
+            Ok(file) => access.take(&file.table).map_err(|error| error.to_string()).map(|()| {
+                file.warn_of_blank_bounds(&log);
+                last = file.table;
+            }),
             Err(why) => Err(why),
         };
         match taken {

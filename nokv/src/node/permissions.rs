@@ -60,7 +60,9 @@ impl Permissions {
                 return Err(NodeError::Flags(text.to_owned()));
             }
             (None, Some(file)) => {
-                let table = auth_file::read(file).map_err(NodeError::Flags)?;
+                let read = auth_file::read(file).map_err(NodeError::Flags)?;
+                read.warn_of_blank_bounds(log);
+                let table = read.table;
                 let access = Access::default();
                 access.take(&table).map_err(|error| NodeError::Flags(error.to_string()))?;
                 let current = auth_file::keep_current(access.clone(), file.clone(), table, log.clone());

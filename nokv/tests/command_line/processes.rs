@@ -61,6 +61,34 @@ fn commands_do_what_people_type() {
 }
 
 #[test]
+fn an_unset_variable_widens_no_grant() {
+    let folder = TempDir::new().unwrap();
+    let (node, file) = (Node::start(&folder.path().join("data"), &[]), folder.path().join("roles.json"));
+    let import = ["auth", "import", file.to_str().unwrap()];
+    let role =
+        |verb: &str, start: &str, end: &str| node.run(&["role", verb, "r", "read", "--start", start, "--end", end]);
+    node.does(&words("role create r"));
+    for (start, end, advice) in [("m", "", "--end -"), ("m", "hex:", "--end -"), ("", "m", "--start -")] {
+        let (code, _, error) = role("grant", start, end);
+        assert!(code == 2 && error.contains(advice), "{start:?} {end:?}: {error}");
+    }
+    for keys in [r#""prefix": """#, r#""prefix": "-""#, r#""prefix": null"#, r#""start": "m", "end": """#] {
+        let grant = format!(r#"{{ "operation": "read", {keys} }}"#);
+        fs::write(&file, format!(r#"{{ "roles": [{{ "name": "r", "grants": [{grant}] }}] }}"#)).unwrap();
+        let (code, _, error) = node.run(&import);
+        assert!(code == 2 && error.contains("omit the field"), "{keys}: {error}");
+    }
+    assert!(!node.does(&words("auth export")).contains("operation"));
+
+    let (code, _, note) = role("grant", "m", "-");
+    assert!(code == 0 && note.contains("includes all spaces"), "{note}");
+    node.does(&words("role grant r write --all"));
+    fs::write(&file, node.does(&words("auth export"))).unwrap();
+    node.does(&import);
+    assert_eq!(role("revoke", "m", "").0, 0);
+}
+
+#[test]
 fn a_snapshot_may_have_the_name_of_a_duration() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

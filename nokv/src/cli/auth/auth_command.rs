@@ -132,7 +132,11 @@ pub(crate) fn run(args: &AuthCommandArgs) -> Result<Answer, Failure> {
 }
 
 async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
-    let new = auth_file::read_part(&args.file).map_err(Failure::usage)?;
+    let file = auth_file::read_part(&args.file).map_err(Failure::usage)?;
+    if let Some(why) = file.blank_bounds.first() {
+        return Err(Failure::usage(format!("{}: {why}", args.file.display())));
+    }
+    let new = file.table;
     check_import(&args.cluster, &new.roles).await?;
     if args.consent.shows_preview() {
         let placement = args.cluster.placement()?;

@@ -8,12 +8,12 @@ use nokv_access::{KeyRange, ROOT};
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{Grant, KeySpaces, Operation, Right, Role};
 use nokv_server::names::{NamedGrant, Target};
-use nokv_topology::KeyText;
+use nokv_topology::{KeyText, KeyTextError};
 use serde_json::{Value, json};
 
 use super::access_calls::role;
 use super::by_name::{granted_spaces, is_dropped, replace, role_json};
-use crate::auth_text::{GrantText, RoleText, SpaceText};
+use crate::auth_text::{GrantText, RoleText, SpaceText, is_blank};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
@@ -32,6 +32,10 @@ const EXAMPLES: &str = "\
   nokv role grant app monitor
 
 The built-in role \"root\" has all permissions and cannot be changed.";
+/// The first key of spaces, buckets and Redis databases.
+const SPACES_START: &[u8] = b"\xffNK";
+const OPEN_END: &str = "the range has no end, so it includes all spaces, buckets and Redis databases; to exclude them, \
+                        revoke it, and grant it with --end hex:ff4e4b";
 
 /// Roles define what their users may do while access control is enabled (`nokv auth enable`).
 #[derive(Clone, Debug, Args)]
@@ -76,12 +80,12 @@ struct GrantArgs {
     /// Apply to keys with this prefix
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["start", "end", "all"])]
     prefix: Option<KeyText>,
-    /// Start of the key range (inclusive)
-    #[arg(long, value_name = "KEY", conflicts_with = "all")]
-    start: Option<KeyText>,
-    /// End of the key range (exclusive) [default: no upper bound]
-    #[arg(long, value_name = "KEY", conflicts_with = "all")]
-    end: Option<KeyText>,
+    /// Start of the key range (inclusive); - for no lower bound
+    #[arg(long, value_name = "KEY", conflicts_with = "all", value_parser = parse_bound)]
+    start: Option<Bound>,
+    /// End of the key range (exclusive); - for no upper bound [default: no upper bound]
+    #[arg(long, value_name = "KEY", conflicts_with = "all", value_parser = parse_bound)]
+    end: Option<Bound>,
     /// Apply to all keys
     #[arg(long)]
     all: bool,
@@ -98,6 +102,17 @@ struct GrantArgs {
     bucket: Option<Target>,
     #[command(flatten)]
     cluster: ClusterArgs,
+}
+
+/// A value of `--start` or `--end`.
+#[derive(Clone, Debug)]
+struct Bound {
+    key: KeyText,
+    is_blank: bool,
+}
+
+fn parse_bound(text: &str) -> Result<Bound, KeyTextError> {
+    Ok(Bound { key: text.parse()?, is_blank: is_blank(text) })
 }
 
 /// What a role can be granted.
@@ -153,6 +168,10 @@ async fn remove(args: &NameArgs) -> Result<Answer, Failure> {
 }
 
 async fn change(args: &GrantArgs, adds: bool) -> Result<Answer, Failure> {
+    // A revocation takes the arguments with which release 0.3 made the grant.
+    if adds {
+        args.refuse_blank_bounds()?;
+    }
     // A revocation looks nothing up, so it also works for a space that is dropped or unavailable.
     let named = match args.target()?.zip(args.operation()).filter(|_| adds) {
         Some((target, operation)) => Some(args.cluster.grant_on(target.clone(), operation).await?),
@@ -169,10 +188,11 @@ async fn change(args: &GrantArgs, adds: bool) -> Result<Answer, Failure> {
     let table = placement.access_table().await?;
     let now = role(&table, &args.role)?;
     let names = args.cluster.names_in_time(granted_spaces(from_ref(now))).await;
-    if args.cluster.output.json {
-        return Ok(Answer::json(&role_json(now, names.as_ref())));
-    }
-    Ok(Answer::ok(describe(from_ref(now), names.as_ref()).render()))
+    let answer = match args.cluster.output.json {
+        true => Answer::json(&role_json(now, names.as_ref())),
+        false => Answer::ok(describe(from_ref(now), names.as_ref()).render()),
+    };
+    Ok(answer.with_notes((adds && args.runs_into_spaces()).then_some(OPEN_END)))
 }
 
 async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
@@ -236,7 +256,25 @@ impl GrantArgs {
     }
 
     fn has_range(&self) -> bool {
-        self.all || [&self.prefix, &self.start, &self.end].iter().any(|key| key.is_some())
+        self.all || self.prefix.is_some() || self.start.is_some() || self.end.is_some()
+    }
+
+    /// An unset variable of a shell must not open one side of a range.
+    fn refuse_blank_bounds(&self) -> Result<(), Failure> {
+        for (flag, bound) in [("--start", &self.start), ("--end", &self.end)] {
+            if bound.as_ref().is_some_and(|it| it.is_blank) {
+                let advice = format!("specify a key; for a range that is open on this side, write {flag} -");
+                return Err(Failure::usage(format!("{flag} is empty")).with_advice(advice));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the range begins among plain keys and has no end. The keys of spaces follow them.
+    fn runs_into_spaces(&self) -> bool {
+        self.start.as_ref().is_some_and(|it| it.key.as_bytes() < SPACES_START)
+            && self.key_space() != Some(SpaceText::Raw)
+            && self.range().is_ok_and(|it| it.end.is_empty())
     }
 
     /// The space or bucket that is named.
@@ -289,7 +327,7 @@ impl GrantArgs {
             _ if self.all => return Ok(KeyRange::default()),
             (Some(prefix), ..) => KeyRange::of_prefix(prefix.as_bytes()),
             (None, start, end) => {
-                let key = |key: &Option<KeyText>| key.as_ref().map(|key| key.as_bytes().to_vec()).unwrap_or_default();
+                let key = |it: &Option<Bound>| it.as_ref().map(|it| it.key.as_bytes().to_vec()).unwrap_or_default();
                 KeyRange { start: key(start), end: key(end) }
             }
         };

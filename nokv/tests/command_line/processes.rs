@@ -35,6 +35,19 @@ fn a_node_and_a_gateway_run_from_a_file_and_variables() {
 }
 
 #[test]
+fn a_node_names_the_data_directories_that_it_does_not_use() {
+    let folder = TempDir::new().unwrap();
+    let [file, of_file, of_variable, used] = ["nokv.toml", "a", "b", "c"].map(|name| folder.path().join(name));
+    fs::write(&file, format!("workdir = {of_file:?}")).unwrap();
+    let mut serve = Node::command(&used, &["--config-file", file.to_str().unwrap()]);
+    let log = Node::spawn(serve.env("NOKV_SERVE_WORKDIR", &of_variable)).stop();
+    for (origin, ignored) in [("nokv.toml:1", of_file), ("NOKV_SERVE_WORKDIR", of_variable)] {
+        let said = format!("{origin}: the data directory {} is ignored, because --workdir sets", ignored.display());
+        assert!(log.contains(&said) && !ignored.exists(), "{log}");
+    }
+}
+
+#[test]
 fn commas_separate_labels() {
     let folder = TempDir::new().unwrap();
     let flags = ["--label", "zone=east, host=a7", "--label", "rack=1,2", "--location-labels", "zone, host"];

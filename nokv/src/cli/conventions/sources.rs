@@ -8,12 +8,13 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::{config_file, parse_alone};
 use crate::cli::exit::note;
 
 pub(super) const CONFIG_FILE: &str = "config-file";
+const WORKDIR: &str = "workdir";
 /// The Jaro similarity above which an unknown name counts as a misspelling.
 const SIMILAR: f64 = 0.8;
 
@@ -60,11 +61,25 @@ pub(super) fn read<'a>(
         of_variables.get(CONFIG_FILE).and_then(|it| it.values.first()).filter(|it| !it.is_empty()).map(Path::new);
     let file = given.get_one::<PathBuf>(CONFIG_FILE).map(PathBuf::as_path).or(named);
     let mut settings = file.map(|file| config_file::read(server, file)).transpose()?.unwrap_or_default();
+    note_other_workdirs(&given, of_variables.get(WORKDIR), settings.get(WORKDIR));
     settings.extend(of_variables);
     let is_given = |flag: &Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
     settings.retain(|_, it| !is_given(it.flag));
     note_short_names(server, variables, |flag| is_given(flag) || settings.values().any(|it| it.flag == flag));
     Ok(settings)
+}
+
+/// Names each data directory that is overridden. The service and the image have a `--workdir` that users do not see.
+fn note_other_workdirs(given: &ArgMatches, variable: Option<&Setting<'_>>, file: Option<&Setting<'_>>) {
+    let flag = given.try_get_one::<PathBuf>(WORKDIR).ok().flatten().map(|path| (path.as_path(), "--workdir"));
+    let settings = [variable, file].into_iter().flatten();
+    let others = settings.filter_map(|it| Some((Path::new(it.values.first()?), it.origin.as_str())));
+    let mut named = flag.into_iter().chain(others);
+    let Some((used, by)) = named.next() else { return };
+    for (ignored, origin) in named.filter(|(path, _)| *path != used) {
+        let (ignored, used) = (ignored.display(), used.display());
+        note(&format!("{origin}: the data directory {ignored} is ignored, because {by} sets {used}"));
+    }
 }
 
 fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> Result<Settings<'a>, String> {

@@ -102,6 +102,17 @@ fn an_unset_variable_widens_no_grant() {
 }
 
 #[test]
+fn a_revocation_removes_every_copy_of_a_grant() {
+    let folder = TempDir::new().unwrap();
+    let (node, file) = (Node::start(&folder.path().join("data"), &[]), folder.path().join("roles.json"));
+    let grants = r#"{ "operation": "read", "prefix": "a" }, { "operation": "read", "start": "a", "end": "b" }"#;
+    fs::write(&file, format!(r#"{{ "roles": [{{ "name": "r", "grants": [{grants}] }}] }}"#)).unwrap();
+    node.does(&["auth", "import", file.to_str().unwrap()]);
+    let left = node.does(&words("role revoke r read --prefix a"));
+    assert!(!left.contains("prefix a"), "{left}");
+}
+
+#[test]
 fn a_snapshot_may_have_the_name_of_a_duration() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

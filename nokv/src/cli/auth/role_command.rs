@@ -297,11 +297,12 @@ impl GrantArgs {
         let KeyRange { start, end } = self.range()?;
         let spaces = self.key_space().map_or(KeySpaces::All, SpaceText::to_wire).into();
         let grant = Grant { operation: operation.into(), spaces, start: start.into(), end: end.into() };
-        match role.grants.iter().position(|there| *there == grant) {
-            Some(_) if adds => {}
-            None if adds => role.grants.push(grant),
-            Some(at) => drop(role.grants.remove(at)),
-            None => return Err(not_granted(role)),
+        match (role.grants.contains(&grant), adds) {
+            (true, true) => {}
+            (false, true) => role.grants.push(grant),
+            // An imported role may have it more than once.
+            (true, false) => role.grants.retain(|there| *there != grant),
+            (false, false) => return Err(not_granted(role)),
         }
         Ok(())
     }

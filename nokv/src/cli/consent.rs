@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 use serde_json::{Map, Value, json};
 
-use super::exit::{Answer, Exit, Failure};
+use super::exit::{Answer, Exit, Failure, note};
 use crate::node::DEFAULT_LISTEN;
 
 /// Commands that remove something for good, or open a cluster to everybody, and do not ask.
@@ -137,6 +137,25 @@ pub(super) fn check_address(mut matches: &ArgMatches) -> Result<(), Failure> {
         let failure = Failure::usage(format!("`nokv {name}` is destructive, and no cluster was specified"));
         return Err(failure.with_advice(format!("add --addr {DEFAULT_LISTEN} or set NOKV_ADDR{or_yes}")));
     }
+    Ok(())
+}
+
+/// An empty backup location, as an unset variable leaves it, means the nodes' first one. A restore refuses it. The
+/// backup commands only say so, because a job that worked with release 0.3 must go on making backups.
+pub(super) fn check_location(mut matches: &ArgMatches) -> Result<(), Failure> {
+    let is_restore = matches.subcommand_name() == Some("restore");
+    while let Some((_, inner)) = matches.subcommand() {
+        matches = inner;
+    }
+    let is_empty = matches.try_get_one::<String>("location").ok().flatten().is_some_and(String::is_empty);
+    if !is_empty || matches.value_source("location") != Some(ValueSource::CommandLine) {
+        return Ok(());
+    }
+    if is_restore {
+        let advice = "specify a URL, or omit it for the nodes' first --backup-location";
+        return Err(Failure::usage("the backup location is empty").with_advice(advice));
+    }
+    note("--location is empty, so the nodes' first --backup-location is used");
     Ok(())
 }
 

@@ -73,7 +73,8 @@ pub fn run() -> ExitCode {
         Err(error) => return print_usage(&error),
     };
     let json = cli.command.json();
-    print(consent::check_address(&matches).and_then(|()| dispatch(cli.command)), json)
+    let checked = consent::check_address(&matches).and_then(|()| consent::check_location(&matches));
+    print(checked.and_then(|()| dispatch(cli.command)), json)
 }
 
 fn dispatch(command: Command) -> Result<Answer, Failure> {

@@ -146,6 +146,17 @@ fn a_script_destroys_nothing_at_the_default_address_by_accident() {
 }
 
 #[test]
+fn an_empty_backup_location_is_not_silently_the_default() {
+    // The missing certificates stop every command before it connects.
+    let flags = ["--addr", &reserved_address(), "--certs-dir", "no-such-dir"];
+    let error = |line: &[&str]| run(&[line, flags.as_slice()].concat()).2;
+    assert!(error(&["restore", ""]).contains("the backup location is empty"));
+    let said = error(&["backup", "create", "--location", ""]);
+    assert!(said.contains("--location is empty") && said.contains("no-such-dir"), "{said}");
+    assert!(!error(&["backup", "create"]).contains("is empty"));
+}
+
+#[test]
 fn a_mounted_secret_serves_nodes_gateways_and_commands() {
     let (certificates, folder) = (Certificates::new(), TempDir::new().unwrap());
     for (from, to) in [("ca.crt", "ca.crt"), ("node.crt", "tls.crt"), ("node.key", "tls.key")] {

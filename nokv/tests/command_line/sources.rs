@@ -125,6 +125,15 @@ fn the_standalone_address_gives_way_to_every_source() {
 }
 
 #[test]
+fn an_empty_list_of_nodes_sends_no_gateway_to_the_default_address() {
+    for parsed in [parse("gateway --http x:1", &[("NOKV_GATEWAY_ADDR", "")]), with_file("gateway", &[], "addr = []")] {
+        let error = parsed.unwrap_err();
+        assert!(error.contains("addr is empty"), "{error}");
+    }
+    parse("serve --workdir d", &[("NOKV_SERVE_ADDR", "")]).unwrap();
+}
+
+#[test]
 fn a_gateway_does_not_wait_for_a_name_that_no_cluster_can_have() {
     let error = parse("gateway --cluster-name shop/eu", &[]).unwrap_err();
     assert!(error.contains("letters, digits"), "{error}");

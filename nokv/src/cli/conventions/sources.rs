@@ -126,6 +126,8 @@ fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> 
 /// An empty value often comes from a template. Without these flags a node would begin a new cluster, or be unprotected.
 fn must_not_be_empty(flag: &Arg) -> bool {
     matches!(flag.get_long(), Some("join" | "initial-cluster" | "peer" | "cert-allowed-cn"))
+        // A gateway would serve the cluster at the default address.
+        || (flag.get_long() == Some("addr") && is_list(flag))
         || flag.get_value_parser().type_id() == TypeId::of::<PathBuf>()
 }
 

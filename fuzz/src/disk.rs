@@ -74,7 +74,6 @@ pub fn record_examples() -> Vec<Vec<u8>> {
         min_commit_ts: Timestamp(401 << 18),
         short_value: Some(Bytes::from_static(b"value")),
         async_commit: None,
-        copied_ts: Timestamp(0),
     };
     let plain = Lock { kind: LockKind::Delete, short_value: None, txn_size: 0, ..lock.clone() };
     let record = WriteRecord::commit(WriteKind::Put, Timestamp(400 << 18), Some(b"value"));

@@ -6,7 +6,7 @@ use nokv_engine::failpoint::{self, RELEASE_ALL_HOLDERS};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::field_codec::{put_chunk, put_field};
-use crate::lock::{TAG_CLOSED, TAG_SHARED, WHAT};
+use crate::lock::{TAG_CLOSED, TAG_COPIED_TS, TAG_SHARED, WHAT};
 use crate::{Error, Key, Lock, LockInfo, Result, Timestamp};
 
 /// Transactions that may share a key. Each change rewrites the whole record.
@@ -22,6 +22,17 @@ pub struct Holders {
     /// In the order of their start timestamps.
     locks: Vec<Lock>,
     sharing: Sharing,
+    /// Of an exclusive lock. It is no field of [`Lock`], which released programs build.
+    copied_ts: Timestamp,
+}
+
+/// The record of an exclusive lock that copies of its key may lack up to `copied_ts`.
+pub(crate) fn exclusive_record(lock: &Lock, copied_ts: Timestamp) -> Vec<u8> {
+    let mut out = lock.encode();
+    if !copied_ts.is_zero() {
+        put_field(&mut out, TAG_COPIED_TS, &copied_ts.0.to_be_bytes());
+    }
+    out
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,11 +53,15 @@ impl Holders {
     /// As [`Lock::decode`].
     pub fn decode(record: &Bytes) -> Result<Self> {
         let corrupt = || Error::Corrupt { what: WHAT };
-        let (mut locks, mut sharing) = (Vec::with_capacity(1), Sharing::Exclusive);
+        let (mut locks, mut sharing, mut copied_ts) = (Vec::with_capacity(1), Sharing::Exclusive, Timestamp::ZERO);
         let oldest = Lock::decode_with(record, |tag, mut content| {
             sharing = match (tag, sharing) {
                 (TAG_SHARED, _) => Sharing::Open,
-                (_, Sharing::Open) => Sharing::Closed,
+                (TAG_COPIED_TS, Sharing::Exclusive) => {
+                    copied_ts = content.timestamp()?;
+                    sharing
+                }
+                (TAG_CLOSED, Sharing::Open) => Sharing::Closed,
                 _ => return Err(corrupt()),
             };
             while tag == TAG_SHARED && !content.is_empty() {
@@ -55,22 +70,19 @@ impl Holders {
             content.end()
         })?;
         locks.insert(0, oldest);
-        if sharing != Sharing::Exclusive && locks.iter().any(|lock| !lock.copied_ts.is_zero()) {
-            return Err(corrupt());
-        }
         let follows = |older: &Lock, younger: &Lock| older.start_ts < younger.start_ts && !younger.kind.changes_value();
-        if locks.is_sorted_by(follows) { Ok(Self { locks, sharing }) } else { Err(corrupt()) }
+        if locks.is_sorted_by(follows) { Ok(Self { locks, sharing, copied_ts }) } else { Err(corrupt()) }
     }
 
     /// The record's bytes; `None` without a lock.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let (oldest, younger) = self.locks.split_first()?;
-        let mut out = oldest.encode();
-        if self.are_shared() {
-            let mut content = Vec::new();
-            younger.iter().for_each(|lock| put_chunk(&mut content, &lock.encode()));
-            put_field(&mut out, TAG_SHARED, &content);
+        if !self.are_shared() {
+            return Some(exclusive_record(oldest, self.copied_ts));
         }
+        let (mut out, mut content) = (oldest.encode(), Vec::new());
+        younger.iter().for_each(|lock| put_chunk(&mut content, &lock.encode()));
+        put_field(&mut out, TAG_SHARED, &content);
         if self.sharing == Sharing::Closed {
             put_field(&mut out, TAG_CLOSED, &[]);
         }
@@ -96,6 +108,12 @@ impl Holders {
     /// The locks, the oldest transaction's first.
     pub fn locks(&self) -> &[Lock] {
         &self.locks
+    }
+
+    /// Copies of the key may lack its exclusive lock up to here; zero = not above the lock's start.
+    #[doc(hidden)]
+    pub fn copied_ts(&self) -> Timestamp {
+        self.copied_ts
     }
 
     /// True if the key is locked in shared mode.
@@ -158,7 +176,7 @@ impl OwnLock {
         if self.others.are_shared() {
             self.others.write_with(batch, key, self.lock);
         } else {
-            batch.put(Cf::Lock, key.as_encoded(), &self.lock.encode());
+            batch.put(Cf::Lock, key.as_encoded(), &exclusive_record(&self.lock, self.others.copied_ts));
         }
     }
 
@@ -187,18 +205,18 @@ mod tests {
             min_commit_ts: Timestamp::ZERO,
             short_value: None,
             async_commit: None,
-            copied_ts: Timestamp::ZERO,
         }
     }
 
     fn shared(count: u64) -> Holders {
-        Holders { locks: (0..count).map(|start_ts| lock(LockKind::Lock, start_ts)).collect(), sharing: Sharing::Open }
+        let locks = (0..count).map(|start_ts| lock(LockKind::Lock, start_ts)).collect();
+        Holders { locks, sharing: Sharing::Open, ..Holders::default() }
     }
 
     #[test]
     fn the_format_stays() {
         let locks = vec![lock(LockKind::Lock, 1), lock(LockKind::Pessimistic, 2)];
-        let mut holders = Holders { locks, sharing: Sharing::Open };
+        let mut holders = Holders { locks, sharing: Sharing::Open, ..Holders::default() };
         assert!(holders.close() && !holders.close());
         let record = Bytes::from(holders.encode().unwrap());
         let oldest = [0x13, 0, 0, 0, 0, 0, 0, 0, 1, 3, 1, b'p'];

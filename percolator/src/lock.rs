@@ -9,7 +9,7 @@
 //!            6 is kept for rollback timestamps overlapping this lock
 //!            7 the lock is shared: the records of its younger holders (length, record) …
 //!            8 the shared lock is closed to new holders (empty content)
-//!            9 copied_ts u64
+//!            9 how far copies of the key may lack this exclusive lock, u64
 //! ```
 //! Integers of fixed size are big-endian; a field that is zero or absent is left out.
 
@@ -26,7 +26,7 @@ const TAG_FOR_UPDATE_TS: u8 = 4;
 const TAG_ASYNC_COMMIT: u8 = 5;
 pub(crate) const TAG_SHARED: u8 = 7;
 pub(crate) const TAG_CLOSED: u8 = 8;
-const TAG_COPIED_TS: u8 = 9;
+pub(crate) const TAG_COPIED_TS: u8 = 9;
 
 /// Change of the key when the transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,9 +71,6 @@ pub struct Lock {
     /// Set for async commit: the transaction is committed as soon as all its keys are locked, at the largest of their
     /// bounds. On the primary it names all other keys (user keys); elsewhere it is empty.
     pub async_commit: Option<Vec<Bytes>>,
-    /// Copies of the key may lack this lock up to here; zero = not above `start_ts`. Never set on a shared lock.
-    #[doc(hidden)]
-    pub copied_ts: Timestamp,
 }
 
 impl Lock {
@@ -104,9 +101,6 @@ impl Lock {
             secondaries.iter().for_each(|key| put_chunk(&mut content, key));
             put_field(&mut out, TAG_ASYNC_COMMIT, &content);
         }
-        if !self.copied_ts.is_zero() {
-            put_field(&mut out, TAG_COPIED_TS, &self.copied_ts.0.to_be_bytes());
-        }
         out
     }
 
@@ -121,10 +115,10 @@ impl Lock {
         Self::decode_with(record, |_, _| Ok(()))
     }
 
-    /// As [`Lock::decode`], and passes the fields about all holders of a shared lock to `shared_field`.
+    /// As [`Lock::decode`], and passes the fields that belong to [`Holders`](crate::Holders) to `holders_field`.
     pub(crate) fn decode_with<'r>(
         record: &'r Bytes,
-        mut shared_field: impl FnMut(u8, FieldReader<'r>) -> Result<()>,
+        mut holders_field: impl FnMut(u8, FieldReader<'r>) -> Result<()>,
     ) -> Result<Self> {
         let mut reader = FieldReader::new(record, WHAT);
         let kind = match reader.head()? {
@@ -144,7 +138,6 @@ impl Lock {
             min_commit_ts: Timestamp::ZERO,
             short_value: None,
             async_commit: None,
-            copied_ts: Timestamp::ZERO,
         };
         while let Some((tag, mut content)) = reader.field()? {
             match tag {
@@ -159,7 +152,6 @@ impl Lock {
                 TAG_TXN_SIZE => lock.txn_size = content.varint()?,
                 TAG_MIN_COMMIT_TS => lock.min_commit_ts = content.timestamp()?,
                 TAG_FOR_UPDATE_TS => lock.for_update_ts = content.timestamp()?,
-                TAG_COPIED_TS => lock.copied_ts = content.timestamp()?,
                 TAG_ASYNC_COMMIT => {
                     let mut secondaries = Vec::new();
                     while !content.is_empty() {
@@ -167,8 +159,8 @@ impl Lock {
                     }
                     lock.async_commit = Some(secondaries);
                 }
-                TAG_SHARED | TAG_CLOSED if !kind.changes_value() => {
-                    shared_field(tag, content)?;
+                TAG_SHARED | TAG_CLOSED | TAG_COPIED_TS if tag == TAG_COPIED_TS || !kind.changes_value() => {
+                    holders_field(tag, content)?;
                     continue;
                 }
                 tag => return Err(Error::UnknownFormat { what: "lock field", tag }),
@@ -258,7 +250,6 @@ mod tests {
             min_commit_ts: Timestamp::ZERO,
             short_value: None,
             async_commit: None,
-            copied_ts: Timestamp::ZERO,
         }
     }
 
@@ -283,8 +274,11 @@ mod tests {
         let primary = Lock { async_commit: Some(keys), ..lock() };
         assert_eq!(primary.encode(), [&plain[..], &[5, 5, 1, b'q', 2, b'r', b's']].concat());
         assert_eq!(Lock::decode(&primary.encode().into()).unwrap(), primary);
-        let copied = Lock { copied_ts: Timestamp(0x0105), ..lock() };
-        assert_eq!(copied.encode(), [&plain[..], &[9, 8, 0, 0, 0, 0, 0, 0, 1, 5]].concat());
+        let copied = Bytes::from(crate::holders::exclusive_record(&lock(), Timestamp(0x0105)));
+        assert_eq!(copied, [&plain[..], &[9, 8, 0, 0, 0, 0, 0, 0, 1, 5]].concat());
+        assert_eq!(Lock::decode(&copied).unwrap(), lock());
+        let holders = crate::Holders::decode(&copied).unwrap();
+        assert_eq!((holders.copied_ts(), holders.encode()), (Timestamp(0x0105), Some(copied.into())));
     }
 
     #[test]
@@ -323,7 +317,7 @@ mod tests {
             ],
             primary in any::<Vec<u8>>(),
             value in proptest::option::of(proptest::collection::vec(any::<u8>(), 0..=INLINE_VALUE_BYTES_MAX)),
-            numbers: (u64, u64, u64, u64, u64, u64),
+            numbers: (u64, u64, u64, u64, u64),
             others in proptest::option::of(proptest::collection::vec(any::<Vec<u8>>(), 0..4)),
         ) {
             let lock = Lock {
@@ -336,7 +330,6 @@ mod tests {
                 min_commit_ts: Timestamp(numbers.4),
                 short_value: value.filter(|_| kind == LockKind::Put).map(Bytes::from),
                 async_commit: others.map(|others| others.into_iter().map(Bytes::from).collect()),
-                copied_ts: Timestamp(numbers.5),
             };
             prop_assert_eq!(Lock::decode(&lock.encode().into()).unwrap(), lock);
         }

@@ -174,7 +174,6 @@ impl PessimisticLock {
             min_commit_ts: held.map_or(Timestamp::ZERO, |held| held.min_commit_ts).max(self.min_commit_ts),
             short_value: None,
             async_commit: None,
-            copied_ts: Timestamp::ZERO,
         }
     }
 }

@@ -11,7 +11,8 @@ use nokv_engine::failpoint::{
 };
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
-use crate::effects::{put_lock, user_key};
+use crate::effects::user_key;
+use crate::holders::exclusive_record;
 use crate::versions::{TxnRecord, Versions, find_change, find_txn_record};
 use crate::{
     Assertion, AssertionLevel, ConflictReason, Holders, INLINE_VALUE_BYTES_MAX, Key, KeyError, KeyGuard, KnownRecords,
@@ -459,7 +460,8 @@ impl Prewrite {
         };
         let bytes_max = if async_commit.is_some() { inline.async_commit_bytes } else { SHORT_VALUE_BYTES_MAX };
         let short_value = self.lay_down(batch, mutation, bytes_max).cloned();
-        put_lock(batch, &mutation.key, &Lock { short_value, copied_ts, ..self.lock(kind, async_commit, held) });
+        let lock = Lock { short_value, ..self.lock(kind, async_commit, held) };
+        batch.put(Cf::Lock, mutation.key.as_encoded(), &exclusive_record(&lock, copied_ts));
     }
 
     /// A lock without a value. What the one that is `held` promised holds on.
@@ -476,7 +478,6 @@ impl Prewrite {
             min_commit_ts: if takes_pushes { self.bound().max(promised) } else { Timestamp::ZERO },
             short_value: None,
             async_commit,
-            copied_ts: Timestamp::ZERO,
         }
     }
 

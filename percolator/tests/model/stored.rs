@@ -57,7 +57,6 @@ pub fn expected(model: &Model) -> Stored {
             min_commit_ts: held.min_commit_ts,
             short_value: short.cloned(),
             async_commit: held.async_commit.clone(),
-            copied_ts: Timestamp::ZERO,
         };
         stored.insert((Cf::Lock, key.as_encoded().to_vec()), lock.encode());
         put_large(&mut stored, &key, held.start_ts, large);

@@ -233,9 +233,9 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<Option<Floor>, ExecuteError> {
         let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
         for key in keys {
-            let lock = self.checked(Holders::load(&view.view, key))?.take(start_ts);
-            if let Some(lock) = lock.filter(|lock| commit_ts <= lock.copied_ts) {
-                let (primary, copied) = (Key::encode(&lock.primary), lock.copied_ts);
+            let mut holders = self.checked(Holders::load(&view.view, key))?;
+            if let Some(lock) = holders.take(start_ts).filter(|_| commit_ts <= holders.copied_ts()) {
+                let (primary, copied) = (Key::encode(&lock.primary), holders.copied_ts());
                 return Ok(Some(Floor { primary, read: copied, copied, is_final: true }));
             }
         }

@@ -170,7 +170,6 @@ mod tests {
             min_commit_ts: Timestamp::ZERO,
             short_value: None,
             async_commit: None,
-            copied_ts: Timestamp::ZERO,
         };
         table.put(&[key], &lock.encode()).unwrap();
     }

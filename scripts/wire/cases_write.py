@@ -81,11 +81,13 @@ def prewrite_rolled_back_then_written(t):
     same((len(t.prewrite(start, [(key, b"v")])), t.get(key)), (1, b"other"), "errors, and what is seen")
 
 
-@case("KvPrewrite", "own commit (a retry that arrives late): ok, and no lock")
+@case("KvPrewrite", "own commit (a retry that arrives late): ok, and no lock; with another value a conflict")
 def prewrite_after_commit(t):
     key = t.key("k")
     start, _ = t.write((key, b"v"))
-    same((t.prewrite(start, [(key, b"w")]), t.get(key)), ([], b"v"), "errors, and what is seen")
+    same((t.prewrite(start, [(key, b"v")]), t.get(key)), ([], b"v"), "errors, and what is seen")
+    conflicts = [error.conflict.key for error in t.prewrite(start, [(key, b"w")])]
+    same((conflicts, t.get(key)), ([key], b"v"), "conflicts of another value, and what is seen")
 
 
 @case("KvPrewrite", "same key twice in one request: the later mutation wins")

@@ -168,8 +168,12 @@ async fn the_commit_timestamp_is_kept_unless_somebody_else_has_read_past_it() {
             let is_kept = ["nothing", "other keys", "below"].contains(&read);
             assert!(if is_kept { commit_ts == asked } else { commit_ts > now }, "{read}, by Go: {by_go}");
             assert_eq!(go.version_of(&keys).await, commit_ts);
-            let repeated = go.client.mutate_with_version("a", puts(&keys), start_ts, asked, TTL_MS).await;
-            assert_eq!(repeated.unwrap(), commit_ts);
+            let repeat = |value: &'static str| {
+                let mutations = keys.map(|key| Mutation::put(key, value)).into();
+                go.client.mutate_with_version("a", mutations, start_ts, asked, TTL_MS)
+            };
+            assert_eq!(repeat(if by_go { "go" } else { "rust" }).await.unwrap(), commit_ts);
+            assert_eq!(repeat("another value").await.unwrap_err().code(), ErrorCode::Aborted);
         }
     }
 }

@@ -27,7 +27,7 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 /// Locks keys for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prewrite {
-    /// Mutations, in the client's order: where a key comes twice, the later one wins.
+    /// Mutations, in the client's order: where a key comes twice, the later one wins, unless it only locks.
     pub mutations: Vec<Mutation>,
     /// The user key that decides the transaction.
     pub primary: Bytes,
@@ -279,8 +279,9 @@ impl Prewrite {
 
     fn last_of_each_key(&self) -> Vec<&Mutation> {
         let mut mutations: Vec<&Mutation> = self.mutations.iter().rev().collect();
-        // Stable, so that of one key's mutations the last of the request comes first, and stays.
-        mutations.sort_by(|a, b| a.key.cmp(&b.key));
+        // Stable, so that of one key's mutations the last of the request comes first, and stays. A lock replaces no
+        // other mutation: a write locks the key as well.
+        mutations.sort_by_key(|mutation| (&mutation.key, mutation.op == MutationOp::Lock));
         mutations.dedup_by(|later, first| later.key == first.key);
         mutations
     }
@@ -336,7 +337,7 @@ impl Prewrite {
         let mut mark_at_bound = false;
         while let Some((at, record)) = versions.record()? {
             if record.commits(self.start_ts) {
-                return Ok(Ok(Finding::Committed(at)));
+                return self.check_repetition(view, mutation, at);
             }
             if record.rolls_back(at, self.start_ts) {
                 return Ok(Err(self.rolled_back(key)?));
@@ -370,11 +371,34 @@ impl Prewrite {
         Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { mark_at_bound, held }))
     }
 
+    /// Checks a key that was committed `at` with this start timestamp. With another value, the request repeats nothing:
+    /// its program has used the timestamp twice.
+    fn check_repetition<V: ReadView>(&self, view: &V, mutation: &Mutation, at: Timestamp) -> Result<Reply<Finding>> {
+        let key = &mutation.key;
+        let Some(record) = view.get(Cf::Write, &key.append_ts(at))? else { return Ok(Ok(Finding::Committed(at))) };
+        let WriteRecord { kind, short_value, .. } = WriteRecord::decode(&record)?;
+        let differs = match (&mutation.op, kind) {
+            (MutationOp::Put(value) | MutationOp::Insert(value), WriteKind::Put) => match short_value {
+                Some(committed) => committed != value,
+                None => view.get(Cf::Default, &key.append_ts(self.start_ts))?.is_some_and(|large| large != value),
+            },
+            (MutationOp::Put(_) | MutationOp::Insert(_), WriteKind::Delete) | (MutationOp::Delete, WriteKind::Put) => {
+                true
+            }
+            // Also the record that a range deletion leaves of any commit.
+            _ => false,
+        };
+        if differs {
+            return Ok(Err(self.conflict(key, at, self.start_ts, ConflictReason::Optimistic)?));
+        }
+        Ok(Ok(Finding::Committed(at)))
+    }
+
     /// Checks a key that another transaction has locked.
     fn check_other_lock<V: ReadView>(&self, view: &V, mutation: &Mutation, lock: &Lock) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         Ok(match find_txn_record(view, key, self.start_ts)? {
-            TxnRecord::Committed(at) => Ok(Finding::Committed(at)),
+            TxnRecord::Committed(at) => self.check_repetition(view, mutation, at)?,
             TxnRecord::RolledBack => Err(self.rolled_back(key)?),
             TxnRecord::None if mutation.guard == KeyGuard::PessimisticLock => Err(self.lock_lost(key)?),
             TxnRecord::None => Err(KeyError::Locked(lock.info(key)?)),

@@ -163,7 +163,9 @@ impl Model {
     }
 
     pub fn prewrite(&mut self, claim: &Claim) -> PrewriteReply {
-        let last: BTreeMap<UserKey, &Wish> = claim.wishes.iter().map(|wish| (wish.key, wish)).collect();
+        let (locks, others): (Vec<&Wish>, Vec<&Wish>) =
+            claim.wishes.iter().partition(|wish| wish.op == MutationOp::Lock);
+        let last: BTreeMap<UserKey, &Wish> = locks.into_iter().chain(others).map(|wish| (wish.key, wish)).collect();
         let checked: Vec<(&Wish, Reply<bool>)> =
             last.into_values().map(|wish| (wish, self.check(claim, wish))).collect();
         let errors: Vec<KeyError> = checked.iter().filter_map(|(_, check)| check.clone().err()).collect();
@@ -228,7 +230,7 @@ impl Model {
     /// True if there is anything to do; else the error.
     fn check(&self, claim: &Claim, wish: &Wish) -> Reply<bool> {
         let (key, start_ts) = (wish.key, claim.start_ts);
-        if self.own_lock(key, start_ts).is_some() || self.committed(key, start_ts).is_some() {
+        if self.own_lock(key, start_ts).is_some() {
             return Ok(false);
         }
         let conflict = |by: Timestamp, at: Timestamp, reason| KeyError::WriteConflict {
@@ -239,6 +241,14 @@ impl Model {
             primary: bytes(claim.primary),
             reason,
         };
+        if let Some(at) = self.committed(key, start_ts) {
+            let is_repeated = match (&wish.op, &self.versions[key][&at].change) {
+                (MutationOp::Lock | MutationOp::CheckNotExists, _) | (_, Change::Lock) => true,
+                (MutationOp::Put(value) | MutationOp::Insert(value), change) => *change == Change::Put(value.clone()),
+                (MutationOp::Delete, change) => *change == Change::Delete,
+            };
+            return if is_repeated { Ok(false) } else { Err(conflict(start_ts, at, ConflictReason::Optimistic)) };
+        }
         if self.rolled_back.contains(&(key, start_ts)) {
             return Err(conflict(start_ts, start_ts, ConflictReason::SelfRolledBack));
         }

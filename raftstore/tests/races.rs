@@ -6,11 +6,11 @@ use std::time::Duration;
 use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::ApplyTask;
-use nokv_raftstore::merge::{Cause, Claim, Source};
+use nokv_raftstore::merge::{Cause, Claim, MergeOutcome, Source};
 use nokv_raftstore::message::StoreMessage;
 use nokv_raftstore::records::decode_hard_state;
 use nokv_raftstore::{Config, MemberChange, StoreError};
-use nokv_transport::{PeerId, RegionId};
+use nokv_transport::{PeerId, RegionId, StoreId};
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
@@ -182,6 +182,54 @@ fn a_frozen_source_goes_when_its_target_is_removed() {
     cluster.run(Duration::from_secs(12));
     assert!(cluster.node(3).find(1).is_none(), "the target is removed");
     assert!(cluster.node(3).find(2).is_none(), "nothing needs the source any more");
+}
+
+/// The members of region 2 that store 3 names when peer 24 asks about that region's merge.
+fn members_of_merge(cluster: &mut Cluster) -> Vec<u64> {
+    let node = cluster.node(3);
+    let [from_peer, to_peer] = [4, 3].map(|store_id| Some(Peer { id: 20 + store_id, store_id, ..Peer::default() }));
+    let question = RaftMessage { region_id: 2, from_peer, to_peer, ..RaftMessage::default() };
+    let (mut batch, now) = (Default::default(), node.now());
+    node.parts.store.handle(StoreMessage::Raft(question), now).expect("the store runs");
+    node.parts.store.collect(now, &mut batch).expect("the store runs");
+    let outcome = batch.first_messages.iter().find_map(|(_, message)| MergeOutcome::of(message));
+    outcome.expect("store 3 knows of the merge").members.iter().map(|member| member.id).collect()
+}
+
+/// Store 3 fails with a new member in its log, before it learns of the commit. If that member were told that it is
+/// none, it would remove a source that its target's log still needs.
+#[test]
+fn a_source_that_gave_way_to_a_snapshot_names_the_last_members() {
+    let mut cluster = cluster_split_at(&[b"m"]);
+    let learner = |peer| vec![MemberChange::AddLearner { store: StoreId(4), peer: PeerId(peer) }];
+    cluster.join(4);
+    let _outcome = cluster.node(1).change_members(1, learner(14), true);
+    cluster.run(Duration::from_secs(1));
+    cluster.node(2).held = true;
+    cluster.node(3).held = true;
+    let _outcome = cluster.node(1).change_members(2, learner(24), true);
+    cluster.run(Duration::from_millis(20));
+    cluster.node(3).work().unwrap();
+    cluster.node(2).held = false;
+    cluster.run(Duration::from_millis(50));
+    assert_eq!(cluster.node(3).state(2).region.peers.len(), 3);
+    cluster.crash(3, usize::MAX);
+    cluster.run(Duration::from_secs(1));
+    let mut merged = cluster.node(1).merge(2, 1);
+    cluster.run(Duration::from_millis(200));
+    assert!(matches!(merged.try_recv(), Ok(Some(Ok(())))));
+    for key in 0..40 {
+        let _outcome = cluster.node(1).put(1, &[key], b"value");
+        cluster.run(Duration::from_millis(5));
+    }
+    cluster.run(Duration::from_millis(500));
+
+    cluster.start(3);
+    cluster.run(Duration::from_secs(12));
+    assert_eq!(members_of_merge(&mut cluster), [21, 22, 23, 24]);
+    cluster.crash(3, usize::MAX);
+    cluster.start(3);
+    assert_eq!(members_of_merge(&mut cluster), [21, 22, 23, 24], "after a restart");
 }
 
 /// A later target had frozen the source for a snapshot, and gives up after the first target's log has claimed it.

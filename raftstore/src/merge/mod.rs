@@ -182,7 +182,7 @@ pub enum Cause {
 /// A source's peer that takes part in nothing any more and has applied what was to be applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrozenPeer {
-    /// The source as this store knows it.
+    /// The source as this store knows it, with the members that it had last.
     pub region: Region,
     /// This store's peer of it.
     pub me: Peer,

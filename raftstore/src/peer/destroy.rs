@@ -117,7 +117,7 @@ impl Peer {
     }
 
     pub(super) fn end_merged(&mut self, successor: Successor) {
-        self.removing = Some(Removing { region: self.region.as_ref().clone(), end: End::Merged(successor) });
+        self.removing = Some(Removing { region: self.merged_region(), end: End::Merged(successor) });
         self.step_aside();
     }
 

@@ -1,6 +1,7 @@
 //! A source gives its place on this store to its target: it catches up with what the target's log carries, applies it,
 //! and from then on takes part in nothing. For a snapshot, it does so only if it knows that its region is merged.
 
+use nokv_proto::metapb::Region;
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::{RegionId, StoreId};
 use raft::StateRole;
@@ -105,8 +106,23 @@ impl Peer {
             claim.reported = true;
         }
         let (log_first, log_last) = self.raw.store().on_disk();
-        let region = self.region.as_ref().clone();
+        let region = self.merged_region();
         Some((target, FrozenPeer { region, me: self.me, log_first, log_last }, by_log))
+    }
+
+    /// The region for the record of its merge. A peer that this record omits is told that it was removed, so it needs
+    /// the last members, which a replica that gives way to a snapshot may not have applied. This peer is always among
+    /// them, since the record is its tombstone.
+    pub(super) fn merged_region(&self) -> Region {
+        let mut region = Region::clone(&self.region);
+        if let Some(outcome) = self.merging.merge_outcome.as_ref().filter(|_| !self.is_claimed_by_log()) {
+            region.peers.clone_from(&outcome.members);
+            if !region.peers.iter().any(|peer| peer.id == self.me.id) {
+                region.peers.retain(|peer| peer.store_id != self.me.store_id);
+                region.peers.push(self.me);
+            }
+        }
+        region
     }
 
     /// A message without a raft message in it: asks whether the addressee is there, or carries something of our own.

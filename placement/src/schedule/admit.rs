@@ -19,7 +19,8 @@ const QUICK_MS: u64 = 60_000;
 const SPLIT_MS: u64 = 30_000;
 /// Minimum timeout of an operator that moves data.
 const SLOW_MS: u64 = 10 * 60_000;
-/// The slowest pace at which data may move, in bytes a millisecond, before an operator is given up.
+/// The slowest pace at which data may move, in bytes a millisecond, before an operator needs more time
+/// (`heartbeat.rs`).
 const PACE_BYTES: u64 = 256;
 
 impl Scheduler {

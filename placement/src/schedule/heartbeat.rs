@@ -1,12 +1,18 @@
 //! A region's heartbeat: its operator advances, ends or is given up; without one, the region is checked for urgent
 //! repairs. The response is the step in flight; it is repeated with each heartbeat until it is done.
 
-use nokv_raftstore::{RegionId, StoreId};
+use nokv_raftstore::{PeerId, RegionExt as _, RegionId, StoreId};
 
 use super::admit::arrivals;
+use super::stores::Heartbeats;
 use super::{Condition, Kind, NextStep, Operator, Outcome, PeerIds, Scheduler, Step};
 use crate::regions::RegionInfo;
 use crate::state::State;
+
+/// Time that is added to an operator whose learner is still being copied.
+const COPY_MORE_MS: u64 = 60_000;
+/// Age from which an operator gets no more time: heartbeats do not show whether a copy advances.
+const COPY_MAX_MS: u64 = 2 * 60 * 60_000;
 
 impl Scheduler {
     /// Next step for the leader of region `id`. To be called after its report was applied.
@@ -43,6 +49,9 @@ impl Scheduler {
         }
         if let Some(why) = operator.misfit(info) {
             return self.end(state, id, Outcome::Cancelled, why, now_ms);
+        }
+        if now_ms >= operator.until_ms && deserves_time(operator, info, &self.heartbeats, state, now_ms) {
+            operator.until_ms = now_ms + COPY_MORE_MS;
         }
         if now_ms >= operator.until_ms {
             let why = if operator.is_split_for_load() {
@@ -100,4 +109,20 @@ impl Scheduler {
             }
         }
     }
+}
+
+/// True if an operator waits for a learner that answers its leader and has room, and holds up no repair. Another
+/// attempt would begin the copy again, and be no faster.
+fn deserves_time(operator: &Operator, info: &RegionInfo, heartbeats: &Heartbeats, state: &State, now_ms: u64) -> bool {
+    let Some(Step::Promote(store)) = operator.current() else { return false };
+    let Some(learner) = info.region.peer_on(store).map(|peer| PeerId(peer.id)) else { return false };
+    let is_lost = |store| matches!(heartbeats.condition(state, store, now_ms), Condition::Down | Condition::Tombstone);
+    // A merge has a partner, which does not wait.
+    operator.kind != Kind::Merge
+        && now_ms < operator.began_ms + COPY_MAX_MS
+        && now_ms < info.heard_ms + COPY_MORE_MS
+        && info.pending.contains(&learner)
+        && info.down.is_empty()
+        && !heartbeats.report(store).is_full()
+        && !info.voters().any(|peer| is_lost(StoreId(peer.store_id)))
 }

@@ -48,7 +48,7 @@ fn mend_learner(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     let learner = info.learners().next()?;
     let store = store_of(learner);
     let useful = voters(info).iter().filter(|voter| !is_lost(look, **voter)).count() < wanted(look);
-    if useful && look.is_up(store) {
+    if useful && look.is_up(store) && !is_in_the_way(look, info, learner) {
         return Some(Plan::new(
             Kind::Repair,
             "a voter is missing, and a learner is available",
@@ -57,6 +57,16 @@ fn mend_learner(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
         ));
     }
     Some(Plan::new(Kind::Repair, "the region has a leftover learner", info, vec![Step::Remove(store)]))
+}
+
+/// True if a learner cannot catch up, because its store is full or it has long been silent, and another store can take
+/// its place.
+fn is_in_the_way(look: &Look<'_>, info: &RegionInfo, learner: &Peer) -> bool {
+    let id = PeerId(learner.id);
+    let is_full = look.heartbeats.report(store_of(learner)).is_full();
+    let is_stuck = info.down.iter().any(|down| down.peer == id) || (is_full && info.pending.contains(&id));
+    let staying: Vec<StoreId> = voters(info).into_iter().filter(|voter| !is_lost(look, *voter)).collect();
+    is_stuck && look.best_place(info, &staying).is_some()
 }
 
 /// A voter on a store that is given up is replaced, or at least goes if there are voters enough.

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream::{StreamExt as _, iter, unfold};
-use nokv_client::{Change, ChangeEvent, Changes, FeedPosition, ScanRange, Timestamp, Versioned};
+use nokv_client::{Change, ChangeEvent, Changes, ErrorCode, FeedPosition, ScanRange, Timestamp, Versioned};
 use nokv_spaces::Layout;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -67,7 +67,11 @@ pub(super) async fn subscribe(
     let range = layout.cover(&prefix.start, &prefix.end).ok_or_else(|| Problem::invalid("the prefix matches no key"));
     let range = range.map(|(start, end)| ScanRange { start, end })?;
     // A missing permission and a timestamp below the safe point get their HTTP status.
-    api.client().scan_at(range.clone(), 1, from).await?;
+    match api.client().scan_at(range.clone(), 1, from).await {
+        // The feed reports a restore as `invalidated`. The next read checks the safe point.
+        Err(error) if error.code() == ErrorCode::SnapshotTooOld => {}
+        probed => drop(probed?),
+    }
     let is_replaced = name.space_at(api.client(), from).await?.is_some_and(|space| space != layout.space);
     let replaced_at = if is_replaced { Some(api.client().timestamp().await?) } else { None };
     let changes = api.client().changes(range.clone(), from).resuming(position);

@@ -5,9 +5,10 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use super::served::Served;
-use crate::harness::PATIENCE;
+use crate::harness::{Gateway, Node, PATIENCE};
 
 const BUCKET: &str = "/accounts/shop/buckets/carts";
 
@@ -16,7 +17,11 @@ struct Events(BufReader<TcpStream>, String);
 
 impl Events {
     fn open(served: &Served, query: &str, header: &str) -> Self {
-        let mut stream = TcpStream::connect(&served.gateways[0].address).unwrap();
+        Self::of(&served.gateways[0], query, header)
+    }
+
+    fn of(gateway: &Gateway, query: &str, header: &str) -> Self {
+        let mut stream = TcpStream::connect(&gateway.address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         write!(stream, "GET {BUCKET}/changes{query} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n").unwrap();
         let mut events = Events(BufReader::new(stream), String::new());
@@ -81,6 +86,21 @@ fn a_bucket_is_watched_and_the_stream_resumes_after_its_last_event() {
     let mut events = Events::open(&served, "", "");
     served.gateways.remove(0).stop();
     assert_eq!(events.next_change(), None);
+}
+
+#[test]
+fn a_stream_resumes_from_before_the_restore_of_its_bucket() {
+    let dir = TempDir::new().unwrap();
+    let location = format!("file://{}/backups", dir.path().display());
+    let node = Node::start(&dir.path().join("data"), &["--backup-location", &location]);
+    let gateway = Gateway::start(&node.address);
+    let put = |path: &str, body: &str| gateway.ask("PUT", &format!("/accounts/shop/buckets/{path}"), &[], body).status;
+    assert_eq!([put("old", ""), put("old/kv/ann", "1")], [201, 204]);
+    node.does(&["backup", "create"]);
+    let before = node.json(&["put", "k", "v"])["commit_ts"].as_u64().unwrap();
+    node.does(&["restore", "--bucket", "shop/old", "--as", "shop/carts"]);
+    let mut events = Events::of(&gateway, "", &format!("Last-Event-ID: {before}\r\n"));
+    assert_eq!(events.next_change().unwrap().0, "invalidated");
 }
 
 #[test]

@@ -33,11 +33,12 @@ def prewrite_locked_by_younger(t):
     same_lock(errors[0].locked, key, key, younger)
 
 
-@case("KvPrewrite", "own lock: ok, unchanged (value and ttl)")
+@case("KvPrewrite", "own lock: ok, unchanged (ttl); with another value a conflict")
 def prewrite_again(t):
     key, start = t.key("k"), t.ts()
     t.lock(start, (key, b"first"))
-    t.lock(start, (key, b"second"), ttl=5)
+    t.lock(start, (key, b"first"), ttl=5)
+    same([error.conflict.key for error in t.prewrite(start, [(key, b"second")])], [key], "conflicts of another value")
     same_lock(t.get(key), key, key, start)
     same(t.commit(start, t.ts(), key), None, "error of the commit")
     same(t.get(key), b"first", "the value")

@@ -24,10 +24,14 @@ async fn another_transactions_lock_is_returned_for_each_key_and_nothing_is_writt
 }
 
 #[tokio::test]
-async fn an_own_lock_is_fine_and_stays_as_it_was() {
+async fn an_own_lock_stays_as_it_was_and_conflicts_with_another_value() {
     let mut rig = Rig::start().await;
     rig.lock(1, 10, &[("a", "first")]).await;
-    rig.lock(1, 10, &[("a", "second")]).await;
+    rig.lock(1, 10, &[("a", "first")]).await;
+    for other in [put("a", "second"), delete("a")] {
+        let errors = rig.prewrite(1, 10, vec![other]).await;
+        assert!(errors.first().is_some_and(|error| error.conflict.is_some()), "{errors:?}");
+    }
     assert_eq!(rig.commit(1, 10, 20, &["a"]).await, None);
     assert_eq!(rig.read(1, "a", 30).await, "first");
     rig.stop().await;

@@ -113,7 +113,7 @@ impl Prewrite {
     }
 
     /// Writes all locks or, if any key conflicts, none. This very transaction's own lock or commit is fine and left
-    /// alone: the request came twice.
+    /// alone: the request came twice. With another value it is a write conflict.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -297,7 +297,7 @@ impl Prewrite {
         let mut others = Holders::load(view, key)?;
         let held = match (others.take(self.start_ts), others.locks().first()) {
             (None, Some(other)) => return self.check_other_lock(view, mutation, other),
-            (Some(lock), _) if lock.kind != LockKind::Pessimistic => return Ok(Ok(Finding::Locked(lock))),
+            (Some(lock), _) if lock.kind != LockKind::Pessimistic => return self.check_own_lock(view, mutation, lock),
             (held, _) => held,
         };
         if held.as_ref().zip(constraint).is_some_and(|(held, expected)| held.for_update_ts != *expected)
@@ -371,27 +371,38 @@ impl Prewrite {
         Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { mark_at_bound, held }))
     }
 
-    /// Checks a key that was committed `at` with this start timestamp. With another value, the request repeats nothing:
-    /// its program has used the timestamp twice.
+    /// Checks a key that was committed `at` with this start timestamp.
     fn check_repetition<V: ReadView>(&self, view: &V, mutation: &Mutation, at: Timestamp) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         let Some(record) = view.get(Cf::Write, &key.append_ts(at))? else { return Ok(Ok(Finding::Committed(at))) };
         let WriteRecord { kind, short_value, .. } = WriteRecord::decode(&record)?;
-        let differs = match (&mutation.op, kind) {
-            (MutationOp::Put(value) | MutationOp::Insert(value), WriteKind::Put) => match short_value {
-                Some(committed) => committed != value,
-                None => view.get(Cf::Default, &key.append_ts(self.start_ts))?.is_some_and(|large| large != value),
-            },
-            (MutationOp::Put(_) | MutationOp::Insert(_), WriteKind::Delete) | (MutationOp::Delete, WriteKind::Put) => {
-                true
-            }
-            // Also the record that a range deletion leaves of any commit.
-            _ => false,
-        };
-        if differs {
+        let is_change = matches!(kind, WriteKind::Put | WriteKind::Delete);
+        if is_change && self.differs(view, mutation, kind == WriteKind::Put, short_value)? {
             return Ok(Err(self.conflict(key, at, self.start_ts, ConflictReason::Optimistic)?));
         }
         Ok(Ok(Finding::Committed(at)))
+    }
+
+    /// Checks a key that was prewritten with this start timestamp.
+    fn check_own_lock<V: ReadView>(&self, view: &V, mutation: &Mutation, lock: Lock) -> Result<Reply<Finding>> {
+        let is_put = lock.kind == LockKind::Put;
+        if lock.kind.changes_value() && self.differs(view, mutation, is_put, lock.short_value.as_deref())? {
+            return Ok(Err(self.conflict(&mutation.key, self.start_ts, self.start_ts, ConflictReason::Optimistic)?));
+        }
+        Ok(Ok(Finding::Locked(lock)))
+    }
+
+    /// True if the key has another put or deletion with this start timestamp: the program has used that twice. A mere
+    /// lock cannot be compared, because a range deletion turns any write into one.
+    fn differs<V: ReadView>(&self, view: &V, mutation: &Mutation, is_put: bool, short: Option<&[u8]>) -> Result<bool> {
+        Ok(match (mutation.op.value(), short) {
+            (None, _) => is_put && mutation.op == MutationOp::Delete,
+            (Some(_), _) if !is_put => true,
+            (Some(value), Some(short)) => *short != value[..],
+            (Some(value), None) => {
+                view.get(Cf::Default, &mutation.key.append_ts(self.start_ts))?.is_some_and(|large| large != value)
+            }
+        })
     }
 
     /// Checks a key that another transaction has locked.

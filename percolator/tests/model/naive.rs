@@ -230,9 +230,6 @@ impl Model {
     /// True if there is anything to do; else the error.
     fn check(&self, claim: &Claim, wish: &Wish) -> Reply<bool> {
         let (key, start_ts) = (wish.key, claim.start_ts);
-        if self.own_lock(key, start_ts).is_some() {
-            return Ok(false);
-        }
         let conflict = |by: Timestamp, at: Timestamp, reason| KeyError::WriteConflict {
             start_ts,
             conflict_start_ts: by,
@@ -241,8 +238,10 @@ impl Model {
             primary: bytes(claim.primary),
             reason,
         };
-        if let Some(at) = self.committed(key, start_ts) {
-            let is_repeated = match (&wish.op, &self.versions[key][&at].change) {
+        let locked = self.own_lock(key, start_ts).map(|lock| (start_ts, &lock.change));
+        let committed = self.committed(key, start_ts).map(|at| (at, &self.versions[key][&at].change));
+        if let Some((at, earlier)) = locked.or(committed) {
+            let is_repeated = match (&wish.op, earlier) {
                 (MutationOp::Lock | MutationOp::CheckNotExists, _) | (_, Change::Lock) => true,
                 (MutationOp::Put(value) | MutationOp::Insert(value), change) => *change == Change::Put(value.clone()),
                 (MutationOp::Delete, change) => *change == Change::Delete,

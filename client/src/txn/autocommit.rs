@@ -29,8 +29,8 @@ impl Client {
         self.write("delete", Mutation::delete(key)).await
     }
 
-    /// Applies all `mutations` in one transaction and returns its commit timestamp. If a key has several mutations, the
-    /// last one wins.
+    /// Applies all `mutations` in one transaction and returns its commit timestamp. Of several puts and deletions of a
+    /// key, the last one wins.
     ///
     /// # Errors
     /// [`Error::Aborted`] on a conflict, which is not retried; otherwise as [`Client::put`].

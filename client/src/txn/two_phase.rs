@@ -88,7 +88,7 @@ impl Begun {
 
 impl Client {
     /// Commits `mutations` at `start_ts`, and returns the commit timestamp, which is allocated after every prewrite has
-    /// succeeded. If a key has several mutations, the last one wins; `primary` must be one of the keys.
+    /// succeeded. Of several puts and deletions of a key, the last one wins; `primary` must be one of the keys.
     ///
     /// # Errors
     /// [`Error::Aborted`] and [`Error::Unavailable`]: certainly not committed; [`Error::Undetermined`]: read to find
@@ -125,19 +125,21 @@ impl Client {
         self.run_protocol(transaction, budget).await
     }
 
-    /// Checks the bounds, sorts, and keeps the last mutation of each key.
+    /// Checks the bounds, sorts, and keeps the last mutation of each key. A lock replaces none: a write locks too.
     pub(super) fn prepare(
         &self,
         primary: &[u8],
         mutations: Vec<Mutation>,
     ) -> Result<(LocatedKey, Vec<LocatedMutation>, usize)> {
-        let mut by_key = BTreeMap::new();
+        let mut by_key = BTreeMap::<Bytes, Mutation>::new();
         for mutation in mutations {
             match &mutation.write {
                 Write::Put(value) => self.check_pair(&mutation.key, value)?,
                 Write::Delete | Write::Lock => self.check_key(&mutation.key)?,
             }
-            by_key.insert(mutation.key.clone(), mutation);
+            if mutation.write != Write::Lock || !by_key.contains_key(&mutation.key) {
+                by_key.insert(mutation.key.clone(), mutation);
+            }
         }
         let options = &self.inner.options;
         let bytes = by_key.values().map(Mutation::bytes).sum();

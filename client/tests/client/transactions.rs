@@ -241,6 +241,18 @@ async fn a_commit_whose_caller_went_away_still_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_replaces_no_write_of_its_key() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    client.put("apple", "old").await.unwrap();
+    let mutations =
+        vec![Mutation::delete("apple"), Mutation::put("kiwi", "new"), Mutation::lock("apple"), Mutation::lock("kiwi")];
+    client.write_together(mutations).await.unwrap();
+    client.drain().await;
+    assert_eq!((cluster.committed("apple"), cluster.committed("kiwi")), (None, Some("new".to_owned())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn given_timestamps_are_used_and_checked() {
     let cluster = Cluster::new();
     let client = cluster.client();

@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt as _};
 use nokv_percolator::{OwnWrite, Span, Timestamp};
-use nokv_spaces::{span_of, span_of_prefix};
+use nokv_spaces::{Value, span_of, span_of_prefix};
 
 use crate::error::{Error, Result};
 use crate::read::scan::{Pair, ScanRange, successor};
 use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
 use crate::space::merge::{Merge, Reader};
-use crate::space::{Space, WithTtl, read};
+use crate::space::{Space, WithTtl, read, understood};
 use crate::txn::transaction::Transaction;
 
 /// Most entries that a page has beyond the limit of its scan.
@@ -138,7 +138,8 @@ impl SpaceTransaction<'_> {
         self.transaction.read_entry(key.as_ref(), &whole_key, &bytes, at)
     }
 
-    /// As [`Transaction::get_for_update`].
+    /// As [`Transaction::get_for_update`]. For a pessimistic transaction, an entry that has expired by the time of the
+    /// lock does not exist, even if it is in the snapshot.
     ///
     /// # Errors
     /// As [`Space::get`], and as [`Transaction::get_for_update`].
@@ -146,9 +147,13 @@ impl SpaceTransaction<'_> {
         let whole_key = self.space.checked_key(key.as_ref())?;
         self.space.check_for(self.transaction).await?;
         let Some(bytes) = self.transaction.get_for_update(&whole_key).await? else { return Ok(None) };
-        // A pessimistic transaction may have waited, and sees what is there now.
-        let locked_at = self.transaction.held.as_ref().map_or(Timestamp::ZERO, |held| held.for_update_ts);
-        let at = self.transaction.read_ts().await?.max(locked_at);
+        // A pessimistic transaction sees what is there now. `Transaction::now` can be ahead of the cluster.
+        let ends = understood(key.as_ref(), Value::decode_entry(&bytes))?.ends_at_ms.is_some();
+        let at = if ends && self.transaction.held.is_some() {
+            self.transaction.client.timestamp().await?
+        } else {
+            self.transaction.read_ts().await?
+        };
         Ok(self.transaction.read_entry(key.as_ref(), &whole_key, &bytes, at)?.map(|(value, _)| value))
     }
 

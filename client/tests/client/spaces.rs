@@ -67,6 +67,24 @@ async fn a_slow_read_finds_an_entry_that_is_renewed_in_time() {
     assert_eq!(reading.await.unwrap().unwrap(), "alice");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_pessimistic_lock_finds_no_entry_that_has_expired_since_the_start() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let leases = client.space("leases").await.unwrap();
+    leases.put_with_ttl("door", "alice", MINUTE).await.unwrap();
+    leases.put_with_ttl("gate", "alice", MINUTE * 3).await.unwrap();
+    let mut optimistic = client.begin().await.unwrap();
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    sleep(MINUTE * 2).await;
+    assert_eq!(optimistic.space(&leases).get_for_update("door").await.unwrap().unwrap(), "alice");
+    assert_eq!(transaction.space(&leases).get_for_update("door").await.unwrap(), None);
+    assert_eq!(transaction.space(&leases).get_for_update("gate").await.unwrap().unwrap(), "alice");
+    transaction.space(&leases).insert("door", "bob").await.unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(leases.get("door").await.unwrap().unwrap(), "bob");
+}
+
 /// However many have expired in between, there are as many entries as were asked for, if there are so many.
 #[tokio::test(start_paused = true)]
 async fn a_limit_counts_what_is_there() {

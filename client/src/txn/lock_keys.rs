@@ -2,9 +2,12 @@
 //! store, in the order in which the waiters came, until the operation's deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use nokv_percolator::{ShownKey, Timestamp};
 use nokv_proto::errors::released;
 use nokv_proto::kvrpcpb;
@@ -12,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::held_locks::HeldLocks;
+use super::held_locks::{BEATS, HeldLocks};
 use super::key_error;
 use super::mutation::LocatedKey;
 use crate::client::Client;
@@ -111,7 +114,26 @@ impl Client {
             self.spread(first, budget, OnError::Stop, send).await?;
             keys = others;
         }
-        self.spread(keys, budget, OnError::Stop, send).await
+        let needs_beats = is_new && !keys.is_empty();
+        let rest = pin!(self.spread(keys, budget, OnError::Stop, send));
+        if !needs_beats {
+            return rest.await;
+        }
+        match select(rest, Box::pin(self.extend_new_primary(locking))).await {
+            Either::Left((outcome, _)) => outcome,
+            Either::Right((never, _)) => match never {},
+        }
+    }
+
+    /// Keeps a new primary alive while other keys are waited for. Unlike [`HeldLocks::keep_alive`], it ends with the
+    /// call: after a failure or a cancellation, the next call chooses another primary.
+    async fn extend_new_primary(&self, locking: &Locking) -> Infallible {
+        loop {
+            tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
+            let ttl_ms = self.options().lock_ttl_ms(0, locking.began.elapsed());
+            // If the lock is gone, the commit reports it.
+            let _ = self.heart_beat(locking.start_ts, &locking.primary, ttl_ms).await;
+        }
     }
 
     async fn lock_batch(&self, locking: &Locking, batch: Batch<LocatedKey>) -> Result<Step<LocatedKey>> {

@@ -156,3 +156,24 @@ async fn a_lock_does_not_hide_the_conflict_of_an_earlier_write() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_lock_lives_while_other_keys_are_waited_for() {
+    let cluster = Cluster::new();
+    let (client, rival) = (cluster.client().with_deadline(Duration::from_secs(60)), cluster.client());
+    let mut holder = rival.begin_pessimistic().await.unwrap();
+    holder.lock_keys(["zebra"]).await.unwrap();
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    let meanwhile = async {
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        let outcome = rival.with_deadline(Duration::from_secs(1)).put("apple", "rival").await;
+        drop(holder);
+        outcome
+    };
+    let (locked, overtaken) = tokio::join!(transaction.lock_keys(["apple", "zebra"]), meanwhile);
+    locked.unwrap();
+    overtaken.unwrap_err();
+    transaction.put("apple", "1").unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(client.get("apple").await.unwrap().unwrap(), "1");
+}

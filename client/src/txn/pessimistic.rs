@@ -68,6 +68,9 @@ impl Transaction {
     /// value may be newer than the snapshot that [`Transaction::get`] reads. An optimistic transaction reads its
     /// snapshot, and its commit fails if the key has changed.
     ///
+    /// If the future is dropped while it waits, the transaction remains usable, and its commit does not depend on the
+    /// key.
+    ///
     /// # Errors
     /// [`crate::Error::Locked`]: the lock wait timed out; the transaction remains usable and may try again.
     /// [`crate::Error::Aborted`]: retry the transaction; in a deadlock, one of the transactions gets this error.
@@ -118,18 +121,15 @@ impl Transaction {
     /// Locks what is not locked yet; its values if asked for.
     async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(key)).collect();
-        let mut outcome = new.iter().try_for_each(|key| self.lock_key(key)).map(|()| BTreeMap::new());
-        if let Some(held) = &mut self.held {
-            for key in &new {
-                held.written_unlocked.remove(*key);
-            }
-            if outcome.is_ok() {
-                outcome = self.client.lock_for(held, keys.clone(), returns_values).await;
-            }
+        let noted = new.iter().try_for_each(|key| self.lock_key(key));
+        if noted.is_err() || self.held.is_some() {
+            // That has only checked the limits: the keys of a call that fails or is cancelled are not committed.
+            new.iter().for_each(|key| self.unlock_key(key));
         }
-        if outcome.is_err() {
-            new.into_iter().for_each(|key| self.unlock_key(key));
-        }
-        outcome
+        noted?;
+        let Some(held) = &mut self.held else { return Ok(BTreeMap::new()) };
+        let values = self.client.lock_for(held, keys.clone(), returns_values).await?;
+        new.iter().try_for_each(|key| self.lock_key(key))?;
+        Ok(values)
     }
 }

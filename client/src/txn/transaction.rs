@@ -285,6 +285,9 @@ impl Transaction {
         if self.writes.get(key) == Some(OwnWrite::Lock) {
             self.writes.undo(key);
             self.bytes -= key.len();
+            if let Some(held) = &mut self.held {
+                held.written_unlocked.remove(key);
+            }
         }
     }
 

@@ -132,6 +132,23 @@ async fn a_cancelled_lock_request_leaves_no_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_key_of_a_cancelled_lock_request_is_not_part_of_the_commit() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let mut holder = client.begin_pessimistic().await.unwrap();
+    holder.lock_keys(["apple"]).await.unwrap();
+    let mut transaction = client.begin_pessimistic().await.unwrap();
+    tokio::time::timeout(Duration::from_millis(500), transaction.get_for_update("apple")).await.unwrap_err();
+    assert_eq!(transaction.get_for_update("kiwi").await.unwrap(), None);
+    transaction.put("kiwi", "1").unwrap();
+    holder.put("apple", "2").unwrap();
+    holder.commit().await.unwrap();
+    transaction.commit().await.unwrap();
+    client.drain().await;
+    assert!(cluster.locked().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lock_does_not_hide_the_conflict_of_an_earlier_write() {
     for write in ["put", "delete", "lock_key"] {
         for has_rival in [false, true] {

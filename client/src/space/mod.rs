@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp};
-use nokv_proto::errors::ErrorCode;
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_spaces::{
     Directory, Dropped, HEAD_BYTES_MAX, Layout, Sharding, Value, end_of, parts_of, span_of, span_of_prefix, two_way,
 };
@@ -291,7 +291,20 @@ impl Space {
         if self.is_trusted(user) {
             return Ok(());
         }
-        Box::pin(self.record()).await.map(drop)
+        Box::pin(self.record_for(user)).await.map(drop)
+    }
+
+    /// Its newest record, if the cluster of `user` has it too. In another cluster its id may be that of another space.
+    async fn record_for(&self, user: &Client) -> Result<Bytes> {
+        let record = self.record().await?;
+        if Arc::ptr_eq(&self.client.inner, &user.inner) || user.is_in_history(&self.pin()) {
+            return Ok(record);
+        }
+        if user.get(Directory::SPACES.key(&self.name)).await?.as_ref() == Some(&record) {
+            return Ok(record);
+        }
+        let text = format!("space {:?} was opened in another cluster", self.name);
+        Err(refused(tag(ErrorCode::InvalidInput, format_args!("{text}; open it with the client that uses it"))))
     }
 
     /// Runs a single operation in the history in which the space was seen, or else in the next one that has it.
@@ -314,7 +327,7 @@ impl Space {
         if !reads.lock().lacks(&key, &self.opened_as) {
             return self.check_with(&transaction.client).await;
         }
-        let record = self.record().await?;
+        let record = Box::pin(self.record_for(&transaction.client)).await?;
         transaction.record(|reads| reads.add_key(&key, Some(&record), None));
         Ok(())
     }

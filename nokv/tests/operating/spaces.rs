@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nokv_client::blocking::Client;
-use nokv_client::{Options, Sharding};
+use nokv_client::{Isolation, Options, Sharding};
 use nokv_embedded::Db;
 use tempfile::TempDir;
 
@@ -87,4 +87,28 @@ fn a_sharded_space_of_a_directory_is_served_by_the_cluster_that_it_becomes() {
     let location = own.locate("bb").unwrap();
     assert_eq!((location.shard, &location.replicas[0].address), (Some(2), &node.address));
     client.drain();
+}
+
+/// The first space of each cluster has the same id.
+#[test]
+fn the_space_of_one_cluster_leads_to_no_entries_of_another() {
+    let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
+    let nodes = dirs.each_ref().map(|dir| Node::start(dir.path(), &["--status-addr", "off"]));
+    let connect = |node: &Node| Client::connect_to_cluster([node.address.clone()], Options::default()).unwrap();
+    let [east, west] = nodes.each_ref().map(connect);
+    let orders = east.space("orders").unwrap();
+    orders.put("ann", "2 apples").unwrap();
+    west.space("salaries").unwrap().put("ann", "9000").unwrap();
+    let outcomes = [
+        west.snapshot().unwrap().space(&orders).get("ann").map(drop),
+        west.begin().unwrap().space(&orders).get("ann").map(drop),
+        west.with_isolation(Isolation::Serializable).begin().unwrap().space(&orders).get("ann").map(drop),
+        west.update(|transaction| transaction.space(&orders).put("ann", "1 pear")),
+    ];
+    for outcome in outcomes {
+        let error = outcome.unwrap_err().to_string();
+        assert!(error.contains("opened in another cluster"), "{error}");
+    }
+    let second = connect(&nodes[0]);
+    assert_eq!(second.snapshot().unwrap().space(&orders).get("ann").unwrap().unwrap(), "2 apples");
 }

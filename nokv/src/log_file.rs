@@ -27,6 +27,10 @@ pub(crate) struct LogFileArgs {
 }
 
 impl LogFileArgs {
+    pub(crate) fn is_given(&self) -> bool {
+        self.log_file.is_some()
+    }
+
     /// The file, if one is asked for.
     pub(crate) fn open(&self) -> Result<Option<LogFile>, String> {
         let open = |path: &PathBuf| {

@@ -15,6 +15,11 @@ use crate::{Cf, Error, Result};
 /// Most tables that an error lists by name.
 const NAMED_TABLES_MAX: usize = 40;
 
+/// Whether a file is a write-ahead log, which RocksDB names by a number. Other `*.log` files are the operator's.
+pub(super) fn is_wal(name: &str) -> bool {
+    name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
 /// A locked directory, as it was found.
 pub(super) struct Inspection<'a> {
     pub(super) location: &'a Location,
@@ -49,9 +54,7 @@ impl<'a> Inspection<'a> {
         // RocksDB creates `CURRENT` before the first log.
         let lacks_current = self.size_of("CURRENT").is_none();
         let is_data = |(name, bytes): &(String, u64)| {
-            name.ends_with(".sst")
-                || name.ends_with(".blob")
-                || (name.ends_with(".log") && (*bytes > 0 || lacks_current))
+            name.ends_with(".sst") || name.ends_with(".blob") || (is_wal(name) && (*bytes > 0 || lacks_current))
         };
         sequence > 0 || self.files.iter().any(is_data)
     }
@@ -95,7 +98,7 @@ impl<'a> Inspection<'a> {
     pub(super) fn check_contents(&self, shared: &Shared) -> Result<()> {
         let ([synced, ..], found) = (self.marks, shared.db.latest_sequence_number());
         if found < synced {
-            let logs = self.names(|name| name.ends_with(".log") || name.starts_with("MANIFEST-"));
+            let logs = self.names(|name| is_wal(name) || name.starts_with("MANIFEST-"));
             return Err(self.damaged(&format!(
                 "writes up to number {synced} were synced, but those after {found} cannot be read: one of {logs} is \
                  damaged or out of date, or a *.log file is missing"
@@ -120,8 +123,7 @@ impl<'a> Inspection<'a> {
     pub(super) fn name_files(&self, error: Error) -> Error {
         match error {
             Error::CorruptFile(text) if !text.contains(".sst") => {
-                let files =
-                    self.names(|name| name == "NOKV" || name.ends_with(".log") || name.starts_with("MANIFEST-"));
+                let files = self.names(|name| name == "NOKV" || is_wal(name) || name.starts_with("MANIFEST-"));
                 // RocksDB blames the manifest for a table whose index or properties it cannot read.
                 let is_table = |name: &str| name.ends_with(".sst");
                 let are_few = self.files.iter().filter(|(name, _)| is_table(name)).count() <= NAMED_TABLES_MAX;

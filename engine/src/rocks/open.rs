@@ -17,7 +17,7 @@ use super::block_cache::READ_CACHE_SHARE;
 use super::commit_levels::CommitLevels;
 use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
-use super::inspect::Inspection;
+use super::inspect::{Inspection, is_wal};
 use super::options::RocksOptions;
 use super::short_disk::{options_without_room, sync_logs};
 use super::{families, import, summary_file};
@@ -58,6 +58,15 @@ impl RocksEngine {
     /// has been changed then.
     pub fn open(directory: impl AsRef<Path>, options: &RocksOptions) -> Result<Self> {
         Self::open_checked(directory, options, |_| Ok(())).map(|(engine, ())| engine)
+    }
+
+    /// Marks a missing or empty directory as a node's, so that other files may be created in it before it is opened.
+    ///
+    /// # Errors
+    /// Those that [`RocksEngine::open`] would return for the directory's marker.
+    #[doc(hidden)]
+    pub fn claim_directory(directory: &Path) -> Result<()> {
+        claim(&Location::of(directory)?, &FOR_NODES).map(drop)
     }
 
     /// As [`RocksEngine::open`], but only if `check` succeeds. It is called when the directory is locked and none of
@@ -143,8 +152,7 @@ impl RocksEngine {
         check: impl FnOnce(&'static str, Option<&Self>) -> std::result::Result<T, E>,
     ) -> std::result::Result<(Self, T), E> {
         let directory = &location.directory;
-        find_format(location, formats)?;
-        let format = marker::claim_one(directory, formats).map_err(|reason| location.refuse(reason))?;
+        let format = claim(location, formats)?;
         // Where files cannot be locked, RocksDB's own lock is enough among those who write.
         let lock = match marker::lock(directory, false) {
             Ok(None) => return Err(in_use(location, "it is already open".to_owned()).into()),
@@ -261,6 +269,12 @@ fn find_format(location: &Location, formats: &[&'static str]) -> Result<Option<&
     }
 }
 
+/// The format of a directory, which gets the first of `formats` if it is missing or empty, and has never had data.
+fn claim(location: &Location, formats: &[&'static str]) -> Result<&'static str> {
+    find_format(location, formats)?;
+    marker::claim_one(&location.directory, formats).map_err(|reason| location.refuse(reason))
+}
+
 fn lock_to_read(location: &Location) -> Result<Lock> {
     let lock = marker::lock(&location.directory, true);
     let lock = lock.map_err(|error| location.refuse(format!("failed to lock it: {error}")))?;
@@ -291,7 +305,7 @@ fn forget_unfinished(directory: &Path) -> io::Result<()> {
         return Ok(());
     }
     for entry in fs::read_dir(directory)? {
-        if entry?.path().extension().is_some_and(|extension| extension == "log") {
+        if is_wal(&entry?.file_name().to_string_lossy()) {
             return Ok(());
         }
     }

@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use super::inspect::is_wal;
 use super::options::RocksOptions;
 
 /// Room that an opening needs beside its tables, with a margin for everybody else on the disk.
@@ -44,7 +45,7 @@ fn log_bytes(directory: &Path) -> u64 {
 
 fn logs(directory: &Path) -> impl Iterator<Item = fs::DirEntry> {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"))
+    files.filter(|file| is_wal(&file.file_name().to_string_lossy()))
 }
 
 #[cfg(test)]

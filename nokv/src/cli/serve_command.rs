@@ -1,6 +1,8 @@
 //! `nokv serve`: flags to options, logging, signals, and the runtime that serves.
 //! Everything about the node itself is in `node/`.
 
+use nokv_engine::RocksEngine;
+
 use super::exit::{Answer, Failure};
 use super::open_files::{limit_connections, raise_limit};
 use super::runtime::runtime;
@@ -18,6 +20,10 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let files = raise_limit();
     let tables = open_tables(args.max_open_tables, files, options.rocks.block_cache_bytes);
     options.rocks.open_files_max = tables.map_err(NodeError::Flags)?;
+    if args.log_file.is_given() {
+        // The log may be in the directory. Opening the directory repeats any error, which then reaches the log too.
+        let _ = RocksEngine::claim_directory(&options.workdir);
+    }
     let (logger, log_guard) = args.log().start_with(&args.log_file).map_err(Failure::error)?;
     limit_connections(files, (files - u64::from(options.rocks.open_files_max)) / 2, &logger);
     let runtime = runtime(args.rpc_threads())?;

@@ -121,6 +121,30 @@ fn a_node_that_cannot_start_says_why_also_in_its_log_file() {
 }
 
 #[test]
+fn a_node_starts_on_an_empty_disk_with_its_logs_in_the_data_directory() {
+    let folder = TempDir::new().unwrap();
+    let start = |data: &Path| {
+        let [log, audit] = ["node.log", "audit.log"].map(|name| data.join(name));
+        Node::start(data, &["--log-file", log.to_str().unwrap(), "--audit-log", audit.to_str().unwrap()])
+    };
+    let [empty, missing, foreign] = ["empty", "missing", "foreign"].map(|name| folder.path().join(name));
+    fs::create_dir(&empty).unwrap();
+    for data in [empty, missing] {
+        let node = start(&data);
+        does(&node, "put a 1");
+        node.stop();
+        assert!(fs::read_to_string(data.join("node.log")).unwrap().contains("store started"));
+        assert_eq!(start(&data).does(&["get", "a"]), "1\n");
+    }
+
+    fs::create_dir(&foreign).unwrap();
+    fs::write(foreign.join("letter.txt"), "dear").unwrap();
+    let log = foreign.join("node.log");
+    let output = serve(&foreign, &["--addr", ANY_PORT, "--log-file", log.to_str().unwrap()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("not empty") && !foreign.join("NOKV").exists());
+}
+
+#[test]
 fn a_gateway_survives_sighup_and_counts_redis_commands() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

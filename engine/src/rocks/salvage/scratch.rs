@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use bytes::Buf as _;
 use rocksdb::{Cache, ColumnFamilyDescriptor, DB, DBRecoveryMode, IteratorMode, Options};
 
+use crate::rocks::inspect::is_wal;
 use crate::rocks::{RocksOptions, families};
 use crate::rocks_manifest::Manifest;
 use crate::{Cf, Error, Result};
@@ -47,7 +48,7 @@ impl Scratch {
             names => names?,
         };
         names.sort();
-        for name in names.iter().filter(|name| [".sst", ".blob", ".log"].iter().any(|end| name.ends_with(end))) {
+        for name in names.iter().filter(|name| name.ends_with(".sst") || name.ends_with(".blob") || is_wal(name)) {
             symlink(damaged.join(name), directory.join(name))?;
         }
         Ok(Self { directory: directory.to_owned(), names })
@@ -83,7 +84,7 @@ impl Scratch {
     /// The first write-ahead log that has a damaged record.
     pub(super) fn damaged_log(&self) -> Option<&String> {
         let is_intact = |name: &String| fs::read(self.directory.join(name)).is_ok_and(|log| Manifest::is_intact(&log));
-        self.names.iter().find(|name| name.ends_with(".log") && !is_intact(name))
+        self.names.iter().find(|name| is_wal(name) && !is_intact(name))
     }
 
     /// [`Error::CorruptFile`], unless the error is the machine's and another attempt could read more.

@@ -113,6 +113,30 @@ fn a_revocation_removes_every_copy_of_a_grant() {
 }
 
 #[test]
+fn an_import_refuses_a_name_that_is_defined_twice() {
+    let folder = TempDir::new().unwrap();
+    let (node, file) = (Node::start(&folder.path().join("data"), &[]), folder.path().join("users.json"));
+    let import = ["auth", "import", file.to_str().unwrap()];
+    let token = |digit: &str| serde_json::json!({ "name": "a", "user": "a", "sha256": digit.repeat(64) });
+    let valid = serde_json::json!({ "roles": [{ "name": "a" }], "users": [{ "name": "a" }], "tokens": [token("1")] });
+    let before = node.does(&words("auth export"));
+    for (what, second) in [
+        ("role", serde_json::json!({ "name": "a", "right": "admin" })),
+        ("user", serde_json::json!({ "name": "a", "roles": ["root"] })),
+        ("token", token("2")),
+    ] {
+        let mut table = valid.clone();
+        table[format!("{what}s")].as_array_mut().unwrap().push(second);
+        fs::write(&file, table.to_string()).unwrap();
+        let (code, _, error) = node.run(&import);
+        assert!(code == 2 && error.contains(&format!("duplicate {what} a")), "{what}: {code} {error}");
+    }
+    assert_eq!(node.does(&words("auth export")), before);
+    fs::write(&file, valid.to_string()).unwrap();
+    node.does(&import);
+}
+
+#[test]
 fn a_snapshot_may_have_the_name_of_a_duration() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

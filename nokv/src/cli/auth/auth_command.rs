@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use nokv_access::{Action, KeySpace, Rights};
-use nokv_proto::accesspb::Operation;
 use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::accesspb::{AccessTable, Operation};
 use nokv_proto::nokvpb::AccessFollower;
 use nokv_server::names::Target;
 use nokv_topology::KeyText;
@@ -133,7 +133,7 @@ pub(crate) fn run(args: &AuthCommandArgs) -> Result<Answer, Failure> {
 
 async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     let file = auth_file::read_part(&args.file).map_err(Failure::usage)?;
-    if let Some(why) = file.blank_bounds.first() {
+    if let Some(why) = file.blank_bounds.first().cloned().or_else(|| repeated_name(&file.table)) {
         return Err(Failure::usage(format!("{}: {why}", args.file.display())));
     }
     let new = file.table;
@@ -161,8 +161,18 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     Ok(said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens })))
 }
 
+/// Describes a role, user or token that is defined twice. Placement would keep the last definition.
+fn repeated_name(table: &AccessTable) -> Option<String> {
+    let roles = table.roles.iter().map(|it| ("role", it.name.as_str()));
+    let users = table.users.iter().map(|it| ("user", it.name.as_str()));
+    let tokens = table.tokens.iter().map(|it| ("token", it.name.as_str()));
+    let mut seen = BTreeSet::new();
+    let (what, name) = roles.chain(users).chain(tokens).find(|it| !seen.insert(*it))?;
+    Some(format!("duplicate {what} {name}; merge its definitions, or rename one"))
+}
+
 async fn switch(cluster: &ClusterArgs, on: bool) -> Result<Answer, Failure> {
-    let edit = |table: &nokv_proto::accesspb::AccessTable| Ok((table.enabled != on).then_some(Change::Enable(on)));
+    let edit = |table: &AccessTable| Ok((table.enabled != on).then_some(Change::Enable(on)));
     cluster.placement()?.edit_access(edit).await?;
     let text = format!("access control is {}; all nodes apply the change within 10 s", if on { "on" } else { "off" });
     Ok(said(cluster.output.json, text, &json!({ "enabled": on })))

@@ -117,8 +117,8 @@ impl Judge<'_> {
             );
         }
         if self.lists.iter().filter(|list| list.names(ca)).count() > 1 {
-            let text = "ca.crl contains several lists of this CA, and nodes read only one; merge them with `nokv cert \
-                        update-crl`";
+            let text = "ca.crl contains several lists of this CA, and release 0.3 reads only the first; merge them \
+                        with `nokv cert update-crl`";
             return Some(text.to_owned());
         }
         ca.problem_at(self.now).map(|problem| format!("{problem}; remove it with `nokv cert drop-ca`"))

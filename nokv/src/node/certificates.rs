@@ -100,10 +100,16 @@ impl Files {
             () = tokio::time::sleep(LOOK_INTERVAL) => false,
         };
         let was_new = std::mem::take(&mut self.is_new);
+        let revoked = tls.revocations().count;
         match tls.reload(is_asked) {
             Ok(true) => {
                 self.is_new = true;
                 info!(log, "reloaded the certificates; new connections use them");
+                let left = tls.revocations().count;
+                if left < revoked {
+                    warn!(log, "fewer certificates are revoked than before; check that ca.crl is present and current";
+                          "before" => revoked, "now" => left);
+                }
             }
             Ok(false) => {}
             Err(why) => error!(log, "failed to reload the certificates; keeping the previous ones"; "why" => %why),

@@ -41,6 +41,35 @@ fn auth_status_shows_nodes_whose_revocation_lists_differ() {
 }
 
 #[test]
+fn every_list_of_a_ca_is_enforced_and_a_node_warns_when_revocations_vanish() {
+    let mut cluster = Cluster::start();
+    let [file, record, node] =
+        ["ca.crl", "../ca.key.revoked", "node.crt"].map(|it| cluster.certificates.path().join(it));
+    let [of_other, of_bob, of_node] = ["0123456789abcdef", "bob", node.to_str().unwrap()].map(|certificate| {
+        cluster.certificates.cert(&["revoke", certificate]);
+        let list = fs::read_to_string(&file).unwrap();
+        // The next list does not have this revocation.
+        fs::remove_file(&file).unwrap();
+        fs::remove_file(&record).unwrap();
+        list
+    });
+    fs::write(&file, format!("{of_other}{of_bob}")).unwrap();
+    cluster.restart(&[]);
+    let said = cluster.refuses("bob", "get a");
+    assert!(said.contains("CertificateRevoked"), "{said}");
+    cluster.does("ann", "put a 1");
+
+    fs::write(&file, format!("{of_other}{of_node}")).unwrap();
+    let said = cluster.refuses("ann", "get a --timeout 4");
+    assert!(said.contains("Revoked"), "{said}");
+
+    fs::remove_file(&file).unwrap();
+    let running = cluster.node.as_ref().unwrap();
+    running.signal("HUP");
+    running.logs("fewer certificates are revoked than before");
+}
+
+#[test]
 fn a_write_names_the_certificate_that_lacks_the_nodes_address() {
     let mut cluster = Cluster::start();
     let certs = cluster.certificates.path();

@@ -15,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
 use super::advice::{UNSUPPORTED_KEY, of_own, of_pem, of_version};
+use super::all_lists::AllLists;
 use super::allowed_clients::allowed;
 use super::files::{CertFiles, TlsError};
 use super::identity::TlsOptions;
@@ -44,7 +45,7 @@ pub(super) struct Loaded {
     /// The same for a port with probes: a certificate is verified if there is one, and never demanded.
     pub(super) probed_server: Option<Arc<ServerConfig>>,
     /// What certificates of servers have to stand, and those of clients, if this is a server.
-    pub(super) servers: Arc<WebPkiServerVerifier>,
+    pub(super) servers: Arc<AllLists<WebPkiServerVerifier>>,
     pub(super) clients: Option<Arc<dyn ClientCertVerifier>>,
     /// The own certificate, and the name in it.
     pub(super) own: Option<Arc<Shown>>,
@@ -82,11 +83,13 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         .allow_unknown_revocation_status()
         .build()
         .map_err(bad_trust)?;
+    let verifier = Arc::new(AllLists::new(verifier, &revoked));
     let client = |protocol: &[u8], own: Option<&Own>| {
         let client = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(|error| bad_ca(&error))?
-            .with_webpki_verifier(verifier.clone());
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone());
         let mut client = match own {
             Some(Own { chain, key, .. }) => client
                 .with_client_auth_cert(chain.clone(), key.clone_key())
@@ -131,7 +134,9 @@ fn server(
         .with_crls(revoked.clone())
         .allow_unknown_revocation_status();
     let clients = if options.asks_clients { clients } else { clients.allow_unauthenticated() };
-    let clients = allowed(clients.build().map_err(|error| bad_trust(files, &error))?, options);
+    let clients: Arc<dyn ClientCertVerifier> = clients.build().map_err(|error| bad_trust(files, &error))?;
+    let clients: AllLists<dyn ClientCertVerifier> = AllLists::new(clients, revoked);
+    let clients = allowed(Arc::new(clients), options);
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| TlsError::unusable(&files.ca, error))?

@@ -9,6 +9,7 @@
 //! | file | what it is |
 //! | --- | --- |
 //! | `advice.rs` | what is wrong with certificates, in words that say what to do |
+//! | `all_lists.rs` | the revocation lists that follow the first of their authority |
 //! | `allowed_clients.rs` | whose certificates are accepted: those with a name that is allowed |
 //! | `dial.rs` | connections to others: [`dial`] |
 //! | `failures.rs` | who has failed too often to say who it is, by address: [`Failures`] |
@@ -33,6 +34,7 @@
 //! - Nothing is resumed: each connection is checked against the certificates of its time.
 
 mod advice;
+mod all_lists;
 mod allowed_clients;
 mod dial;
 mod failures;

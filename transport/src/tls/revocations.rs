@@ -31,9 +31,8 @@ impl Revocations {
         let trusted: BTreeSet<Vec<u8>> = authorities.filter_map(subject).collect();
         let mut serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
         for (_, list) in lists.iter().filter_map(|list| CertificateRevocationList::from_der(list).ok()) {
-            // Only the first list of an authority is enforced.
-            let revoked = || list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()).collect();
-            serials.entry(list.issuer().as_raw().to_vec()).or_insert_with(revoked);
+            let revoked = list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec());
+            serials.entry(list.issuer().as_raw().to_vec()).or_default().extend(revoked);
         }
         let mut summary = Self { count: 0, checksum: FNV_OFFSET };
         for (issuer, serials) in serials.iter().filter(|(issuer, _)| trusted.contains(*issuer)) {

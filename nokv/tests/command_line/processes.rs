@@ -137,6 +137,26 @@ fn an_import_refuses_a_name_that_is_defined_twice() {
 }
 
 #[test]
+fn an_import_names_the_revoked_tokens_that_it_brings_back() {
+    let folder = TempDir::new().unwrap();
+    let (node, file) = (Node::start(&folder.path().join("data"), &[]), folder.path().join("users.json"));
+    let import = ["auth", "import", file.to_str().unwrap()];
+    node.does(&words("user create ann"));
+    node.does(&words("token create ann"));
+    let exported = node.does(&words("auth export"));
+    fs::write(&file, &exported).unwrap();
+    let table: serde_json::Value = serde_json::from_str(&exported).unwrap();
+    let name = table["tokens"][0]["name"].as_str().unwrap();
+    node.does(&["token", "revoke", name]);
+
+    let preview = node.json(&["auth", "import", file.to_str().unwrap(), "--dry-run"]);
+    assert!(preview["tokens_to_add"] == 1 && preview["users_to_replace"] == 0, "{preview}");
+    let (code, _, note) = node.run(&import);
+    assert!(code == 0 && note.contains(name) && note.contains("valid again"), "{note}");
+    assert!(!node.run(&import).2.contains("valid again"));
+}
+
+#[test]
 fn a_snapshot_may_have_the_name_of_a_duration() {
     let folder = TempDir::new().unwrap();
     let node = Node::start(folder.path(), &[]);

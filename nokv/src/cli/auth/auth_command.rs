@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::access_calls::{role, rules, token, user};
 use super::by_name::check_import;
-use crate::auth_text::{GrantText, TableText};
+use crate::auth_text::{GrantText, TableText, UserText};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::consent::ConsentArgs;
@@ -25,6 +25,9 @@ use crate::cli::names::{parse_bucket, parse_space};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 use crate::node::auth_file;
+
+/// Most tokens that the note of an import names.
+const NAMED_TOKENS_MAX: usize = 10;
 
 /// For the end of `nokv auth --help`.
 const STEPS: &str = "\
@@ -138,18 +141,22 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     }
     let new = file.table;
     check_import(&args.cluster, &new.roles).await?;
+    let added = added_tokens(&args.cluster.placement()?.access_table().await?, &new);
     if args.consent.shows_preview() {
         let placement = args.cluster.placement()?;
         let old = placement.check_access_change(Change::PutAll(new.clone())).await?;
         let roles = new.roles.iter().filter(|it| role(&old, &it.name).is_ok_and(|old| old != *it)).count();
-        let users = new.users.iter().filter(|it| user(&old, &it.name).is_ok_and(|old| old != *it)).count();
+        // No limits and limits of 0 are the same.
+        let users = new.users.iter().map(UserText::of);
+        let users = users.filter(|it| user(&old, &it.name).is_ok_and(|old| UserText::of(old) != *it)).count();
         let tokens = new.tokens.iter().filter(|it| token(&old, &it.name).is_ok_and(|old| old != *it)).count();
         let preview = placement
             .preview(format!("import {}", args.file.display()))
             .await?
-            .harmless_if(roles + users + tokens == 0);
+            .harmless_if(roles + users + tokens + added.len() == 0);
         let preview =
             preview.item("roles to replace", roles).item("users to replace", users).item("tokens to replace", tokens);
+        let preview = preview.item("tokens to add", added.len());
         if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
             return Ok(answer);
         }
@@ -158,7 +165,20 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     args.cluster.placement()?.edit_access(edit).await?;
     let [roles, users, tokens] = [new.roles.len(), new.users.len(), new.tokens.len()];
     let text = format!("imported roles: {roles}, users: {users}, tokens: {tokens}");
-    Ok(said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens })))
+    let answer = said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens }));
+    Ok(answer.with_notes(note_of_added(&added)))
+}
+
+/// The names of the tokens that are in a file and not in the cluster, which may have revoked them.
+fn added_tokens(old: &AccessTable, new: &AccessTable) -> Vec<String> {
+    let known: BTreeSet<Vec<u8>> = old.tokens.iter().map(|it| it.hash.to_vec()).collect();
+    new.tokens.iter().filter(|it| !known.contains(&it.hash[..])).map(|it| it.name.clone()).collect()
+}
+
+fn note_of_added(tokens: &[String]) -> Option<String> {
+    let names = tokens.chunks(NAMED_TOKENS_MAX).next()?.join(", ");
+    let more = if tokens.len() > NAMED_TOKENS_MAX { " and others (see `nokv token list`)" } else { "" };
+    Some(format!("added the tokens {names}{more}; any that had been revoked is valid again, so revoke it once more"))
 }
 
 /// Describes a role, user or token that is defined twice. Placement would keep the last definition.

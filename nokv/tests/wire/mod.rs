@@ -7,6 +7,7 @@ mod batch;
 mod batch_client;
 mod check_txn_status;
 mod client_follows;
+mod client_rust;
 mod cluster;
 mod commit;
 mod destroy_range;

@@ -20,6 +20,11 @@ pub(crate) trait Caller: Sync {
     fn is_foreign(&self) -> bool {
         false
     }
+
+    /// Whether the caller is client-rust, or a binding of it.
+    fn is_client_rust(&self) -> bool {
+        false
+    }
 }
 
 /// The transactional keys that a caller may write.

@@ -31,7 +31,7 @@
 //! | `prewrite.rs` | prewrites that choose their own commit timestamp |
 //! | `lock_waits.rs`, `deadlocks.rs` | pessimistic locks: who waits for whom, and wakes whom; circles over stores |
 //! | `locked_values.rs` | replies to pessimistic locks: the limit on their values, and the holders in the way |
-//! | `txn_status.rs` | status checks, which count as reads |
+//! | `txn_status.rs` | status checks, which count as reads; async commits that client-rust cannot decide |
 //! | `foreign_locks.rs` | locks that the user may not change |
 //! | `forgotten_locks.rs` | a failpoint: locks that a new leader does not know |
 //! | `max_ts_sync.rs` | whether it is known how far earlier leaders read |

@@ -1,8 +1,13 @@
 //! Status checks of transactions. The caller reads at its start timestamp and judges the lock by its current one, so
 //! both raise `max_ts`, as in TiKV: a commit timestamp that this store chooses afterwards lies above them.
+//!
+//! An expired async commit is decided by whoever has met it, except client-rust. Its reads would wait for ever, and its
+//! `gc` and `cleanup_locks` overlook a missing lock and the primary's bound. For it, the store decides.
 
 use nokv_engine::Engine;
-use nokv_percolator::{CheckTxnStatus, CheckTxnStatusReply, Reply, Timestamp};
+use nokv_percolator::{
+    CheckTxnStatus, CheckTxnStatusReply, Cleanup, KeyError, LockInfo, Reply, StatusAction, Timestamp, TxnStatus,
+};
 use nokv_raftstore::RequestContext;
 
 use super::{Authorized, ExecuteError};
@@ -26,6 +31,43 @@ impl<E: Engine> Authorized<'_, E> {
         {
             return Box::pin(self.write(context, &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
         }
-        self.write(context, command).await
+        let reply = self.write(context, command).await?;
+        if let Ok(CheckTxnStatusReply { status: TxnStatus::Alive(lock), .. }) = &reply
+            && self.decides_for_caller(lock, command.current_ts)
+        {
+            let commit_ts = Box::pin(self.force_outcome(lock.start_ts, &lock.primary)).await?;
+            let status = if commit_ts.is_zero() { TxnStatus::RolledBack } else { TxnStatus::Committed(commit_ts) };
+            return Ok(Ok(CheckTxnStatusReply { status, action: StatusAction::None }));
+        }
+        Ok(reply)
+    }
+
+    /// Runs the status check of older clients.
+    ///
+    /// # Errors
+    /// As [`Authorized::write`].
+    pub(crate) async fn clean_up(
+        &self,
+        context: &RequestContext,
+        command: &Cleanup,
+    ) -> Result<Reply<()>, ExecuteError> {
+        let reply = self.write(context, command).await?;
+        let now = if command.current_ts.is_zero() { Timestamp::MAX } else { command.current_ts };
+        if let Err(KeyError::Locked(lock)) = &reply
+            && self.decides_for_caller(lock, now)
+        {
+            let commit_ts = Box::pin(self.force_outcome(lock.start_ts, &lock.primary)).await?;
+            let committed = KeyError::Committed { start_ts: lock.start_ts, commit_ts, key: lock.key.clone() };
+            return Ok(if commit_ts.is_zero() { Ok(()) } else { Err(committed) });
+        }
+        Ok(reply)
+    }
+
+    fn decides_for_caller(&self, lock: &LockInfo, now: Timestamp) -> bool {
+        self.caller.is_client_rust()
+            && lock.use_async_commit
+            && lock.key == lock.primary
+            && lock.start_ts.ttl_over(lock.ttl_ms, now)
+            && self.caller.writable_keys().may_change(lock)
     }
 }

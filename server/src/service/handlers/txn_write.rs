@@ -394,7 +394,7 @@ pub(crate) async fn cleanup<E: Engine>(
         start_ts: Timestamp(request.start_version),
         current_ts: Timestamp(request.current_ts),
     };
-    let result = executor.write(&context, &command).await;
+    let result = executor.clean_up(&context, &command).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         // That it has committed is what was asked, not an error.
         Err(KeyError::Committed { commit_ts, .. }) => {

@@ -9,14 +9,23 @@ const FIRST_TONIC: u32 = 14;
 
 /// Whether a request with these headers cannot come from any release of NoKV's Rust client.
 pub(super) fn is_foreign(headers: &MetadataMap) -> bool {
-    let agent = headers.get("user-agent").and_then(|agent| agent.to_str().ok());
-    // A program may put its own name first.
-    agent.is_some_and(|agent| agent.split(' ').any(is_foreign_library))
+    uses(headers, |product| product.starts_with("grpc-") || is_early_tonic(product))
 }
 
-fn is_foreign_library(product: &str) -> bool {
+/// Whether a request with these headers comes from TiKV's Rust client, or from a binding of it.
+pub(super) fn is_client_rust(headers: &MetadataMap) -> bool {
+    uses(headers, is_early_tonic)
+}
+
+fn uses(headers: &MetadataMap, is_library: fn(&str) -> bool) -> bool {
+    let agent = headers.get("user-agent").and_then(|agent| agent.to_str().ok());
+    // A program may put its own name first.
+    agent.is_some_and(|agent| agent.split(' ').any(is_library))
+}
+
+fn is_early_tonic(product: &str) -> bool {
     let tonic = product.strip_prefix("tonic/0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-    product.starts_with("grpc-") || tonic.is_some_and(|minor| minor < FIRST_TONIC)
+    tonic.is_some_and(|minor| minor < FIRST_TONIC)
 }
 
 #[cfg(test)]

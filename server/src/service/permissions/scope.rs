@@ -8,7 +8,7 @@ use nokv_access::{Action, KeySpace, Right};
 use tonic::codegen::http::Extensions;
 use tonic::{Request, Status};
 
-use super::foreign_client::is_foreign;
+use super::foreign_client::{is_client_rust, is_foreign};
 use super::looked_at::LookedAt;
 use super::principal::{Known, Principal};
 use super::requests::check_range;
@@ -36,6 +36,7 @@ pub struct RequestScope {
     sender: Sender,
     /// Whether the client knows nothing of spaces.
     is_foreign: bool,
+    is_client_rust: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -51,11 +52,15 @@ struct AdmittedUnrestricted;
 impl RequestScope {
     /// The scope of a caller that may do everything: the node itself, or any client while access control is disabled.
     pub const fn unrestricted() -> Self {
-        Self { sender: Sender::Unrestricted, is_foreign: false }
+        Self::sent_by(Sender::Unrestricted)
     }
 
     pub(super) fn user(principal: Principal) -> Self {
-        Self { sender: Sender::User(Arc::new(principal)), is_foreign: false }
+        Self::sent_by(Sender::User(Arc::new(principal)))
+    }
+
+    const fn sent_by(sender: Sender) -> Self {
+        Self { sender, is_foreign: false, is_client_rust: false }
     }
 
     /// The same for a protocol that NoKV's Rust client does not use.
@@ -69,12 +74,13 @@ impl RequestScope {
     /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
-        Ok(Self { is_foreign: is_foreign(request.metadata()), ..scope })
+        let headers = request.metadata();
+        Ok(Self { is_foreign: is_foreign(headers), is_client_rust: is_client_rust(headers), ..scope })
     }
 
     fn attached_to(extensions: &Extensions) -> Option<Self> {
         match extensions.get::<Arc<Principal>>() {
-            Some(principal) => Some(Self { sender: Sender::User(principal.clone()), is_foreign: false }),
+            Some(principal) => Some(Self::sent_by(Sender::User(principal.clone()))),
             None => extensions.get::<AdmittedUnrestricted>().map(|_| Self::unrestricted()),
         }
     }
@@ -160,6 +166,10 @@ impl Caller for RequestScope {
 
     fn is_foreign(&self) -> bool {
         self.is_foreign
+    }
+
+    fn is_client_rust(&self) -> bool {
+        self.is_client_rust
     }
 }
 

@@ -56,6 +56,8 @@ pub struct Client {
     pub(crate) lets_stores_wait: bool,
     /// Whether its writes may use the disk reserve.
     pub(crate) on_full_disk: DiskFullOpt,
+    /// When the export began that it reads for; zero if there is none.
+    pub(crate) export_ts: Timestamp,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
     pub(crate) pin: Option<HistoryPin>,
 }
@@ -121,6 +123,7 @@ impl Client {
             awaits_standby: true,
             lets_stores_wait: inner.confirmations.is_none(),
             on_full_disk: DiskFullOpt::NotAllowedOnFull,
+            export_ts: Timestamp::ZERO,
             read_limit: None,
             pin: None,
             inner: Arc::new(inner),
@@ -142,6 +145,14 @@ impl Client {
     #[must_use]
     pub fn with_disk_reserve(&self) -> Self {
         Client { on_full_disk: DiskFullOpt::AllowedOnAlmostFull, ..self.clone() }
+    }
+
+    /// Returns a clone for an export that begins at `now`. Its scans fail with `snapshot_too_old` where a range
+    /// deletion has removed keys since their timestamp.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_export(&self, now: Timestamp) -> Self {
+        Client { export_ts: now, ..self.clone() }
     }
 
     /// The isolation level of its transactions. Default [`Isolation::Snapshot`].

@@ -50,8 +50,10 @@ impl Client {
         let nokv_history = if C::NAMES_HISTORY { self.pinned_history(budget).await? } else { 0 };
         let full_timeout = inner.options.timeout_for(call.bytes());
         let timeout = budget.request_timeout(full_timeout);
+        let nokv_export_ts = self.export_ts.0;
         let (nokv_awaits_standby, disk_full_opt) = (!self.lets_stores_wait, self.on_full_disk.into());
-        let call = call.with_context(Context { nokv_awaits_standby, disk_full_opt, nokv_history, ..route.context() });
+        let context = Context { nokv_awaits_standby, disk_full_opt, nokv_history, nokv_export_ts, ..route.context() };
+        let call = call.with_context(context);
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(

@@ -46,7 +46,7 @@ pub(crate) async fn exported(
     }
     let at = at.unwrap_or(now);
     let hold = Hold::new(client.clone(), at, now);
-    let (is_begun, is_done) = (false, false);
+    let (client, is_begun, is_done) = (client.for_export(now), false, false);
     let mut export = Export { client, area, listing, at, write_line, encoder: None, hold, is_begun, is_done };
     let first = export.next_page().await?;
     let rest = try_unfold(export, async |mut export| {

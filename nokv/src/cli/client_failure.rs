@@ -106,7 +106,7 @@ fn too_old(error: &Error) -> Failure {
     }
     let advice = "old versions are kept for ten minutes, or for the --gc-life that the cluster was created with; to \
                   keep a point in time readable for longer, use `nokv snapshot create NAME`; restored keys cannot be \
-                  read at a time before their restore";
+                  read at a time before their restore, nor keys exported at a time before a range deletion";
     Failure { advice: Some(advice.to_owned()), reason: Some("snapshot_too_old"), ..Failure::error(text) }
 }
 

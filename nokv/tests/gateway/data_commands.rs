@@ -6,6 +6,8 @@ use std::io::Read as _;
 use std::process::Stdio;
 
 use nokv_client::{Mutation, ScanRange};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_spaces::{ExportEncoder, Value};
 use serde_json::json;
 use tempfile::TempDir;
@@ -110,6 +112,23 @@ async fn a_slow_export_outlasts_a_deletion_and_garbage_collection() {
     does(node, &collect);
     let (code, said) = ask(node, &format!("export --at {written} --json"), "");
     assert!(code == 1 && said.contains("snapshot_too_old"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_export_from_before_a_range_deletion_fails_in_that_range() {
+    let served = Served::start(1);
+    let (node, client) = (&served.node, served.node.client());
+    let at = client.write_together(vec![Mutation::put("a", "1"), Mutation::put("m", "2")]).await.unwrap();
+    let mut store = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let request = UnsafeDestroyRangeRequest { start_key: "m".into(), end_key: "n".into(), context: None };
+    assert_eq!(store.unsafe_destroy_range(request).await.unwrap().into_inner(), Default::default());
+
+    let (code, said) = ask(node, &format!("export --at {at} --json"), "");
+    assert!(code == 1 && said.contains("snapshot_too_old"), "{said}");
+    assert_eq!(served.ask("GET", &format!("/export?at={at}"), &[], "").status, 410);
+    assert_eq!(served.ask("GET", &format!("/export?prefix=a&at={at}"), &[], "").status, 200);
+    assert_eq!(served.ask("GET", "/export", &[], "").status, 200);
+    assert_eq!(client.scan_at(ScanRange::all(), 9, at).await.unwrap().len(), 1, "other readers get what is left");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

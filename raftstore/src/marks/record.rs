@@ -136,7 +136,12 @@ impl MarksRecord {
         spans
     }
 
-    /// The same for a copy.
+    /// False until a range deletion or a partial restore has given a range a history number of its own.
+    pub fn has_spans(&self) -> bool {
+        !self.spans.is_empty()
+    }
+
+    /// The spans of `range` for a copy.
     ///
     /// # Errors
     /// [`RegionError::ServerIsBusy`] if it has to wait.

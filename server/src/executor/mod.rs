@@ -48,7 +48,7 @@
 //! | `marks.rs` | writes that raise the history number, and the steps of a restore |
 //! | `disk_check.rs` | whether the disk is an old copy |
 //! | `lost_marks.rs` | the standby marks that such a disk lacks |
-//! | `restored_keys.rs` | reads from before a restore; write conflicts with a restore or a loss of data |
+//! | `restored_keys.rs` | reads from before a restore or a range deletion; write conflicts with a restore or a loss |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |

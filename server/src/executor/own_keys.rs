@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, Pair, Reply};
+use nokv_percolator::{Key, Pair, Reply, Timestamp};
 use nokv_raftstore::RequestContext;
 use nokv_spaces::{IN_USE_END, RESERVED};
 
@@ -27,13 +27,15 @@ impl<E: Engine> Authorized<'_, E> {
         self.caller.is_foreign() && (RESERVED..IN_USE_END).contains(&key)
     }
 
-    /// [`scan`](super::Executor::scan) of the keys that exist for the caller.
+    /// [`scan`](super::Executor::scan) of the keys that exist for the caller. `export_ts` is zero unless it is a page
+    /// of an export.
     pub(crate) async fn scan_visible(
         &self,
         context: &RequestContext,
         scan: &RegionScan,
+        export_ts: Timestamp,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        self.scan_hiding(context, scan, self.caller.is_foreign()).await
+        self.scan_hiding(context, scan, self.caller.is_foreign(), export_ts).await
     }
 
     /// [`delete_range`](super::Executor::delete_range) of the keys that exist for the caller.

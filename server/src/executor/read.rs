@@ -219,7 +219,7 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn scan(&self, context: &RequestContext, scan: &RegionScan) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        self.scan_hiding(context, scan, false).await
+        self.scan_hiding(context, scan, false, Timestamp::ZERO).await
     }
 
     pub(super) async fn scan_hiding(
@@ -227,6 +227,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         scan: &RegionScan,
         hides_own_keys: bool,
+        export_ts: Timestamp,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
         let capped = match self.before_read(context, &scan.read).await? {
             Ok(read) => read.map(|read| Box::new(RegionScan { read: *read, ..scan.clone() })),
@@ -237,6 +238,9 @@ impl<E: Engine> Executor<E> {
         answer.room().await?;
         let view = self.view_of_scan(context, scan).await?;
         if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
+            return Ok(Err(error));
+        }
+        if let Err(error) = self.check_export(&view, scan, export_ts)? {
             return Ok(Err(error));
         }
         let (mut range, mut then) = (clip(&scan.lower, &scan.upper, &view.region), None);

@@ -7,12 +7,12 @@
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::{ConflictReason, Key, KeyError, Reply, Result, Timestamp};
-use nokv_raftstore::marks::{Span, intersection};
+use nokv_raftstore::marks::{Span, StandbyState, intersection};
 use nokv_raftstore::{RegionError, RegionExt as _, RegionView};
 
-use super::Executor;
 use super::max_ts_sync::Drawn;
 use super::safe_point::check_at_least;
+use super::{Executor, RegionScan};
 
 /// The ranges of a region that may have been restored since a transaction began.
 #[doc(hidden)]
@@ -80,6 +80,30 @@ impl<E: Engine> Executor<E> {
         scanned: KeyRange<'_>,
     ) -> std::result::Result<Reply<()>, RegionError> {
         self.check_read(view, version, |range| intersection(range, scanned).is_some())
+    }
+
+    /// Refuses a page of an export that began at `export_ts` if versions that it would read may have been removed.
+    /// Other readers, for which `export_ts` is zero, get what a range deletion has left.
+    pub(super) fn check_export(
+        &self,
+        view: &RegionView<E::View>,
+        scan: &RegionScan,
+        export_ts: Timestamp,
+    ) -> std::result::Result<Reply<()>, RegionError> {
+        let version = scan.read.version;
+        if export_ts.is_zero() || version.is_counter() || !self.max_ts_sync.has_oracle() {
+            return Ok(Ok(()));
+        }
+        let record = view.marks_record()?;
+        // A standby's mark says which versions it lacks.
+        if record.standby.state == StandbyState::Standby {
+            return Ok(Ok(()));
+        }
+        // A whole restore or a promotion keeps versions from before it, which a later export may read.
+        let known = if record.has_spans() { version } else { version.max(export_ts) };
+        let scanned = intersection(KeyRange::new(&scan.lower, &scan.upper), view.range());
+        let changed_at = scanned.and_then(|range| record.spans(range).iter().map(|span| span.history).max());
+        Ok(changed_at.filter(|at| *at > known.0).map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
     }
 
     /// `None` if nothing was restored in the region of `view` since the transaction `locks_for` began.

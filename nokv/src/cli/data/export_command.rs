@@ -72,7 +72,8 @@ pub(crate) fn export(ExportArgs { file: path, selection }: &ExportArgs) -> Resul
     let is_new_file = file.is_new_file();
     connect.with_client(Timestamps::Needed, async |client: Client| {
         let writing = async {
-            let (keys, at) = keys.open_at(&client, at.as_ref(), connect).await?;
+            let exporter = client.for_export(client.timestamp().await?);
+            let (keys, at) = keys.open_at(&exporter, at.as_ref(), connect).await?;
             Ok::<_, Failure>((write(&keys, prefix, at, &file).await?, at))
         };
         // Only a partial file has to be removed.

@@ -115,7 +115,8 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
             Err(error) => failed_scan(error),
         });
     }
-    let result = executor.scan_visible(&context, &scan).await;
+    let export_ts = Timestamp(request.context.as_ref().map_or(0, |context| context.nokv_export_ts));
+    let result = executor.scan_visible(&context, &scan, export_ts).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(mut pairs) => {
             let omits = request.nokv_omit_unexpired && !scan.key_only && pairs.iter().all(|pair| pair.result.is_ok());

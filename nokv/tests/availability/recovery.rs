@@ -217,6 +217,31 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
 }
 
 #[test]
+fn a_restore_that_was_writing_does_not_go_on_after_a_recovery() {
+    let location = tempfile::TempDir::new().unwrap();
+    let mut cluster =
+        start(&["--replicas", "1", "--backup-location", &format!("file://{}", location.path().display())]);
+    put(&cluster, "old/1", "first");
+    let full = try_run(&cluster, 2, "backup create --hold-for 1h").unwrap()["id"].to_string();
+    put(&cluster, "old/2", "second");
+    try_run(&cluster, 2, "backup create --incremental").unwrap();
+    let file = location.path().join(format!("backups/{full}/data")).read_dir().unwrap().next().unwrap().unwrap().path();
+    let (intact, restore) = (std::fs::read(&file).unwrap(), "restore --prefix old/ --as new/");
+    std::fs::write(&file, "").unwrap();
+    assert_refused(try_run(&cluster, 1, restore), "is damaged");
+    std::fs::write(&file, intact).unwrap();
+
+    let lost = regions(&cluster)[0]["peers"][0]["store_id"].as_u64().unwrap();
+    cluster.kill(lost as usize);
+    let plan = cluster.path("plan.json").display().to_string();
+    until("a plan", || try_run(&cluster, 2, &format!("recover plan --lost {lost} --out {plan}")));
+    try_run(&cluster, 2, &format!("recover apply {plan} --lost-are-off --accept-loss")).unwrap();
+    assert_refused(try_run(&cluster, 1, "restore --resume"), "the restore was aborted");
+    try_run(&cluster, 1, restore).unwrap();
+    assert_eq!(["new/1", "new/2"].map(|key| get(&cluster, key)), ["first", "second"]);
+}
+
+#[test]
 fn a_recovery_needs_a_lost_majority_and_a_decision_on_whatever_is_in_doubt() {
     let mut cluster = start(&[]);
     put(&cluster, "key", "before");

@@ -35,6 +35,18 @@ impl State {
         self.restore.id != 0 && !matches!(self.restore.phase(), Phase::Done | Phase::Aborted)
     }
 
+    /// The digest of a restore's plan after a recovery, which may have lost files that count as written.
+    #[doc(hidden)]
+    pub const RESTORE_PROGRESS_LOST: u64 = u64::MAX;
+
+    /// Keeps a restore that is writing from going on where it was: its coordinator aborts it.
+    pub(super) fn doubt_restore(&mut self, batch: &mut WriteBatch) {
+        if self.restore.phase() == Phase::Writing {
+            self.restore.plan = Self::RESTORE_PROGRESS_LOST;
+            Records(batch).restore(&self.restore);
+        }
+    }
+
     /// True if no other keyspace has the id or the name of `keyspace`.
     pub fn may_restore_keyspace(&self, keyspace: &KeyspaceMeta) -> bool {
         let known = [KeyspaceRef::Id(keyspace.id()), KeyspaceRef::Name(keyspace.name.clone())];

@@ -7,6 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use nokv_backup::ClusterMetadata;
 use nokv_engine::ShownKey;
 use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
+use nokv_placement::state::State;
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
@@ -118,6 +119,10 @@ impl<'a, C: Cluster> Restore<'a, C> {
         let cluster = self.cluster;
         cluster.advance_clock(self.job.timestamp).await?;
         self.everywhere(Step::Mark).await?;
+        // Only after the marks, which are refused in a range that this restore has opened to clients.
+        if self.job.plan == State::RESTORE_PROGRESS_LOST {
+            return self.enter(Phase::Removing).await;
+        }
         let tasks = plan.tasks(&self.job.mappings);
         let digest = tasks.iter().fold(1, |digest, task| xxh3_64_with_seed(&task.request.file, digest));
         let mut job = self.job.clone();

@@ -39,6 +39,10 @@ pub trait Cluster {
     async fn timestamp(&self) -> Result<u64, Self::Error>;
     /// All regions in placement's map, which must accept the recovered ones as newer.
     async fn placement_regions(&self) -> Result<Vec<Region>, Self::Error>;
+    /// False if placement has no unfinished restore.
+    async fn may_be_restoring(&self) -> Result<bool, Self::Error> {
+        Ok(true)
+    }
     /// Waits for about a second.
     async fn pause(&self);
     /// Is told of each step that was executed.
@@ -207,6 +211,7 @@ impl<C: Cluster> Round<'_, C> {
 
     async fn rewrite(&self, kept: Vec<Kept<'_>>) -> Result<(), Failure<C>> {
         let start = self.start().await?;
+        let ends_restores = !self.cluster.may_be_restoring().await.map_err(RecoverError::Call)?;
         for (Replica { store, region: old, .. }, ranges) in kept {
             let is_taken = self.survey.healthy.contains_key(&old.id)
                 || self.survey.records(old.id).any(|replica| replica.is(State::Merged));
@@ -215,7 +220,8 @@ impl<C: Cluster> Round<'_, C> {
                 let id = if regions.is_empty() && !is_taken { old.id } else { self.id().await? };
                 regions.push(self.region(id, range, store, &start).await?);
             }
-            let rewrite = Rewrite { epoch: old.region_epoch, regions, term: start.term, timestamp: start.timestamp };
+            let (epoch, term, timestamp) = (old.region_epoch, start.term, start.timestamp);
+            let rewrite = Rewrite { epoch, regions, term, timestamp, ends_restores };
             self.step(store, old.id, Action::Rewrite(rewrite)).await?;
         }
         Ok(())

@@ -21,6 +21,8 @@ pub(super) struct Rewrite<'a> {
     pub(super) timestamp: Option<u64>,
     /// The mark of an empty region: on a standby it must refuse writes, as the others do.
     pub(super) standby: StandbyMark,
+    /// Whether the ranges that the old replica takes to be under restore are opened.
+    pub(super) ends_restores: bool,
 }
 
 impl Rewrite<'_> {
@@ -65,6 +67,10 @@ impl Rewrite<'_> {
                 batch.ops.push(LogOp::Remove { group: id.0, first: 0, last: 0 });
             }
             self.trim(old, &view, &mut batch.data)?;
+        }
+        if self.ends_restores {
+            let ended = std::mem::take(&mut marks.restoring);
+            marks.finished = ended.iter().map(|mark| mark.restore).fold(marks.finished, u64::max);
         }
         // Commits may be missing, so backups and feeds must not continue from what they have.
         marks.history = self.timestamp.map_or(marks.history, |timestamp| timestamp.max(marks.history + 1));

@@ -230,6 +230,7 @@ impl<E: Engine> Step<'_, E> {
             term: step.term,
             timestamp: Some(step.timestamp),
             standby: Default::default(),
+            ends_restores: step.ends_restores,
         };
         rewrite.check(&self.engine.view(), self.store.context().delegates.store(), self.region)?;
         self.write(&rewrite, retirement.peer_floor)
@@ -242,7 +243,14 @@ impl<E: Engine> Step<'_, E> {
         }
         let delegates = self.store.context().delegates.clone();
         let standby = delegates.marks().newest_standby();
-        let rewrite = Rewrite { old: None, regions, term: step.term, timestamp: Some(step.timestamp), standby };
+        let rewrite = Rewrite {
+            old: None,
+            regions,
+            term: step.term,
+            timestamp: Some(step.timestamp),
+            standby,
+            ends_restores: false,
+        };
         rewrite.check(&self.engine.view(), delegates.store(), self.region)?;
         let admit =
             |new: &Region| new.id == self.region.0 && delegates.admit(self.region, &new.start_key, &new.end_key);

@@ -48,6 +48,7 @@ pub fn recover_stopped(
         term: term + LEAP,
         timestamp: None,
         standby: Default::default(),
+        ends_restores: false,
     };
     rewrite.write(engine, log, WriteBatch::new())?;
     Ok(new)

@@ -11,9 +11,11 @@ use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::restore_client::RestoreClient;
+use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{
     ChangeRecoveryResponse, GetNewestCommitRequest, GetReplicationRequest, Job, RecoveryRange, RecoveryStep,
-    StoreReport,
+    ShowRestoreRequest, StoreReport,
 };
 
 use super::{Cause, Error, PLAN_AGAIN, Running, Situation};
@@ -70,6 +72,14 @@ impl Cluster for Calls<'_> {
 
     async fn placement_regions(&self) -> Result<Vec<Region>, String> {
         placement_regions(&self.situation.coordinator.link).await.map_err(|status| status.message().to_owned())
+    }
+
+    async fn may_be_restoring(&self) -> Result<bool, String> {
+        let asked = self.situation.coordinator.link.ask(|leader| async move {
+            RestoreClient::new(leader.channel()).show(ShowRestoreRequest { cluster_id: leader.cluster_id }).await
+        });
+        let job = asked.await.map_err(|status| status.message().to_owned())?;
+        Ok(job.id != 0 && !matches!(job.phase(), Phase::Done | Phase::Aborted))
     }
 
     async fn pause(&self) {

@@ -2,6 +2,10 @@
 //! A refusal has exit code 1, and leaves old versions, names and the log as they were.
 
 use nokv_client::{Client, ErrorCode, Options};
+use nokv_proto::nokvpb::restore_client::RestoreClient;
+use nokv_proto::nokvpb::restore_job::Phase;
+use nokv_proto::nokvpb::restore_step_request::Step;
+use nokv_proto::nokvpb::{RestoreRange, RestoreStepRequest, ShowRestoreRequest};
 use tempfile::TempDir;
 
 use super::jobs::{does, put, until_logged, words};
@@ -138,4 +142,31 @@ async fn a_read_from_before_a_restore_is_refused_in_its_range() {
     check(&node);
     node.stop();
     check(&start());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_abort_of_a_placement_that_missed_the_end_of_a_restore_removes_nothing() {
+    let dir = TempDir::new().unwrap();
+    let location = format!("file://{}/backups", dir.path().display());
+    let node = Node::start(&dir.path().join("data"), &["--backup-location", &location]);
+    put(&node, "old/1");
+    let cluster_id = does(&node, "cluster status")["cluster_id"].as_u64().unwrap();
+    does(&node, "backup create");
+    does(&node, "restore --prefix old/ --as new/");
+    put(&node, "new/2");
+    let mut store = RestoreClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let job = store.show(ShowRestoreRequest { cluster_id }).await.unwrap().into_inner();
+    for step in [Step::Mark, Step::Clear] {
+        let request = RestoreStepRequest {
+            cluster_id,
+            step: step.into(),
+            restore: job.id + 2,
+            ranges: vec![RestoreRange { start: "new/".into(), end: "new0".into() }],
+            mapping: job.mappings.first().cloned(),
+            phase: Some(Phase::Removing.into()),
+            ..RestoreStepRequest::default()
+        };
+        assert!(!store.step(request).await.unwrap().into_inner().done.is_empty());
+    }
+    assert_eq!(node.does(&words("count --prefix new/")), "2\n");
 }

@@ -176,6 +176,9 @@ impl<E: Engine> RestoreSteps<E> {
     }
 
     async fn in_region(&self, part: &Part<'_>, selected: &Selected, response: &mut RestoreStepResponse) -> Result<()> {
+        if part.request.phase() == Phase::Removing && self.was_opened(part).await? {
+            return Ok(());
+        }
         match part.request.step() {
             Step::Inspect if part.request.phase() == Phase::Opening => self.seal(part).await?,
             Step::Inspect => self.inspect(part, response).await?,
@@ -205,6 +208,13 @@ impl<E: Engine> RestoreSteps<E> {
             response.found = key.filter(|_| part.request.finds_deleted);
         }
         Ok(())
+    }
+
+    /// True if the restore that is being aborted has opened the part to clients, which a recovered placement may not
+    /// know. It did that under the id before that of the abort.
+    async fn was_opened(&self, part: &Part<'_>) -> Result<bool> {
+        let marks = self.executor.raftstore().view(&part.context).await?.marks_record()?;
+        Ok(marks.finished.saturating_add(1) >= part.request.restore && marks.check_open(part.range).is_ok())
     }
 
     /// The step that marks a part. Copies wait for the restore of a whole cluster: a backup made meanwhile would be

@@ -16,7 +16,7 @@ use crate::auto_split::{AutoSplit, AutoSplitOptions, AutoSplitState};
 use crate::backup::log::keep_log;
 use crate::fence::{announce_fence, discard_retired};
 use crate::gc_worker::{GcOptions, GcWorker};
-use crate::pd_client::{KeptAddresses, Reporter, ShutdownNotice, StoreMachine, StoreSelf, check_strays};
+use crate::pd_client::{KeptAddresses, Reporter, ShutdownNotice, StoreMachine, StoreSelf};
 use crate::placement::{Deciding, Placement, keep_members, keep_probing, keep_safe_point, keep_shards, keep_version};
 use crate::resolved_ts_worker::{Followers, ResolvedTsWorker};
 use crate::stall_watch::StallWatch;
@@ -108,7 +108,6 @@ impl<E: Engine> Assembly<E> {
             task("stall watch", Until::Drained, stall.clone().run::<E>(raftstores)),
         ];
         let Some(link) = link else { return StoreTasks { tasks, notice: None, auto_split } };
-        let strays = check_strays(executor.raftstore().clone(), link.clone(), addresses.clone());
         let me = StoreSelf { store, handshake: handshake.clone(), workdir: disk.workdir.clone(), addresses };
         let reporter = Reporter::new(me, self.admin.clone(), book, link.clone(), log.clone());
         let reporter = reporter.beside(placement.clone()).with_stall_watch(stall).on(machine);
@@ -117,7 +116,7 @@ impl<E: Engine> Assembly<E> {
         tasks.extend([
             task("fence", Until::Shutdown, announce_fence(handshake.clone(), link.clone())),
             task("retired replicas", Until::Shutdown, discard_retired(raftstore, link.clone(), log.clone())),
-            task("stray replicas", Until::Shutdown, strays),
+            task("stray replicas", Until::Shutdown, reporter.stray_task()),
             task("lost marks", Until::Shutdown, executor.clone().restore_lost_marks()),
             task("heartbeats", Until::Drained, reporter.run()),
         ]);

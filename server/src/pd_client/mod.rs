@@ -48,4 +48,3 @@ pub use operator_steps::{describe, execute};
 pub use reporter::StoreMachine;
 pub use reporter::{Reporter, StoreSelf, beat};
 pub use shutdown_notice::ShutdownNotice;
-pub(crate) use strays::check_strays;

@@ -27,6 +27,7 @@ pub(super) struct HealthReport {
     /// 0 until the first check.
     slow_score: u64,
     followers: Scores,
+    stray_regions: Vec<u64>,
 }
 
 impl HealthReport {
@@ -34,6 +35,7 @@ impl HealthReport {
         stats.is_stopping = self.is_stopping;
         stats.slow_score = if self.is_stalled { SCORE_STALLED } else { self.slow_score.max(SCORE_HEALTHY) };
         stats.network_slow_scores = self.followers.clone().into_iter().collect();
+        stats.nokv_stray_regions.clone_from(&self.stray_regions);
     }
 }
 
@@ -51,6 +53,10 @@ impl OwnHealth {
 
     pub(super) fn begin_shutdown(&self) {
         self.report.lock().is_stopping = true;
+    }
+
+    pub(super) fn set_stray_regions(&self, regions: Vec<u64>) {
+        self.report.lock().stray_regions = regions;
     }
 
     /// Checks the followers of `raftstores`, and the syncs of their logs, until it is dropped.

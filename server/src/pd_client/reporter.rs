@@ -40,6 +40,7 @@ use super::own_health::{HealthReport, OwnHealth};
 use super::receipt::Receipt;
 use super::shutdown_notice::ShutdownNotice;
 use super::step_runner::StepRunner;
+use super::strays::check_strays;
 use super::version::VersionWriter;
 use crate::admin::{AdminError, PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
@@ -204,6 +205,11 @@ impl<E: Engine> Reporter<E> {
             link: self.link.clone(),
             receipt: self.receipt.clone(),
         }
+    }
+
+    /// The task that looks after stray replicas. The heartbeats name those that it cannot help.
+    pub(crate) fn stray_task(&self) -> impl Future<Output = ()> + use<E> {
+        check_strays(self.admin.raftstore().clone(), self.link.clone(), self.me.addresses.clone(), self.health.clone())
     }
 
     /// Whether this node still has a part in placement's own region, which it must not leave by itself.

@@ -1,6 +1,8 @@
 //! The task that finds the groups of stray replicas, which may have left all stores that those replicas know.
 //! Placement only says whom to ask. Its map may be stale or of another history, so its word removes nothing.
+//! A replica of a merged region that gets no answer is reported in the store's heartbeats.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,21 +14,46 @@ use nokv_raftstore::{Raftstore, RegionExt as _, StoreId};
 use tonic::Status;
 
 use super::KeptAddresses;
+use super::own_health::OwnHealth;
 
 const EVERY: Duration = Duration::from_secs(5);
 /// Replicas that are looked up in one round. The others follow in turn.
 const ROUND_MAX: usize = 128;
+/// A replica is reported once it has asked all stores this many times in a row.
+const ASKED_IN_VAIN: usize = 6;
+
+/// By region that placement does not know: how often its replica has asked all stores.
+#[derive(Debug, Default)]
+struct Unanswered(BTreeMap<u64, usize>);
+
+impl Unanswered {
+    fn note(&mut self, region_id: u64, is_placed: bool) {
+        if is_placed {
+            self.0.remove(&region_id);
+        } else {
+            *self.0.entry(region_id).or_default() += 1;
+        }
+    }
+
+    /// Forgets those that are not among `strays`, which are sorted by id. Returns the regions to report.
+    fn review(&mut self, strays: &[Arc<Region>]) -> Vec<u64> {
+        self.0.retain(|id, _| strays.binary_search_by_key(id, |region| region.id).is_ok());
+        self.0.iter().filter(|(_, asked)| **asked >= ASKED_IN_VAIN).map(|(id, _)| *id).take(ROUND_MAX).collect()
+    }
+}
 
 /// Runs for ever. It calls placement only while the store has stray replicas.
-pub(crate) async fn check_strays<E: Engine>(
+pub(super) async fn check_strays<E: Engine>(
     raftstore: Raftstore<E>,
     link: PlacementLink,
     addresses: Arc<KeptAddresses<E>>,
+    health: OwnHealth,
 ) {
-    let mut last_id = 0;
+    let (mut last_id, mut unanswered) = (0, Unanswered::default());
     loop {
         tokio::time::sleep(EVERY).await;
         let mut strays = raftstore.stray_replicas();
+        health.set_stray_regions(unanswered.review(&strays));
         let done = strays.partition_point(|region| region.id <= last_id);
         strays.rotate_left(done);
         strays.truncate(ROUND_MAX);
@@ -34,6 +61,7 @@ pub(crate) async fn check_strays<E: Engine>(
             last_id = here.id;
             // The heartbeats report it if placement cannot be reached.
             let Ok(placed) = placed_region(&link, here.id).await else { break };
+            unanswered.note(here.id, placed.is_some());
             let all = || addresses.entries().into_keys().collect::<Vec<StoreId>>();
             let stores = stores_to_ask(&here, raftstore.store_id(), placed.as_ref()).unwrap_or_else(all);
             if !stores.is_empty() {
@@ -84,5 +112,22 @@ mod tests {
         assert_eq!(asked(region(9, &[13, 24])), Some(Vec::new()), "it is a member");
         assert_eq!(asked(region(4, &[11, 12])), Some(Vec::new()), "the map is older");
         assert_eq!(stores_to_ask(&here, StoreId(3), None), None);
+    }
+
+    #[test]
+    fn a_replica_is_reported_only_while_it_keeps_asking_all_stores() {
+        let (mut unanswered, strays) = (Unanswered::default(), [Arc::new(region(5, &[11, 12, 13]))]);
+        for is_removed in [false, true, false] {
+            for _ in 0..ASKED_IN_VAIN {
+                assert!(unanswered.review(&strays).is_empty());
+                unanswered.note(1, false);
+            }
+            assert_eq!(unanswered.review(&strays), [1]);
+            if is_removed {
+                assert!(unanswered.review(&[]).is_empty());
+            } else {
+                unanswered.note(1, true);
+            }
+        }
     }
 }

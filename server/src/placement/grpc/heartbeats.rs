@@ -49,6 +49,7 @@ impl<E: Engine> Placement<E> {
                 leader.scheduler.on_store(id, report, now_ms);
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
+                self.inner.health.lock().on_stray_regions(id, stats.nokv_stray_regions);
             }
             (known, leader.durable_version, leader.stores_digest)
         })?;

@@ -102,6 +102,8 @@ pub(crate) struct StoreHealth {
     failing: BTreeMap<StoreId, (StoreId, u64)>,
     /// By store: the regions whose replica there failed its last consistency check.
     inconsistent: BTreeMap<StoreId, Vec<u64>>,
+    /// By store: the merged regions whose replicas there find no store that knows of the merge.
+    stray: BTreeMap<StoreId, Vec<u64>>,
     /// Whether they have the safe point.
     pub(crate) delivery: Delivery,
     /// For the planted bug `KEEP_SOLVED_PROBLEMS`.
@@ -147,6 +149,19 @@ impl StoreHealth {
             Problem::failure("consistency", cause, format!("run `nokv region check {region}`"))
         };
         by_region.into_iter().map(describe).collect()
+    }
+
+    /// Records the regions that a store's heartbeat reports as stray.
+    pub(crate) fn on_stray_regions(&mut self, store: StoreId, regions: Vec<u64>) {
+        self.stray.insert(store, regions);
+    }
+
+    /// The problem of a store that keeps a replica of a region which no longer exists.
+    pub(crate) fn stray_problem(&self, store: StoreId, map: &RegionMap) -> Option<Problem> {
+        let region = self.stray.get(&store)?.iter().find(|region| map.get(RegionId(**region)).is_none())?;
+        let cause = format!("store {store} keeps a replica of the merged region {region}, which blocks its key range");
+        let remedy = format!("start any node that is down; if that does not help, replace store {store}");
+        Some(Problem::warning("stores", cause, remedy))
     }
 
     /// Records that `store` has answered a probe.

@@ -101,6 +101,32 @@ async fn the_digest_in_a_heartbeat_is_that_of_the_list_of_stores() {
 }
 
 #[tokio::test]
+async fn a_stray_replica_is_a_problem_only_while_all_keys_are_served() {
+    let (placement, running) = leader(Arc::default()).await;
+    let report = async |id: u64, start: &str, end: &str| {
+        let peer = Peer { id: 100 + id, store_id: STORE.0, ..Peer::default() };
+        let (start_key, end_key) = (start.as_bytes().to_vec().into(), end.as_bytes().to_vec().into());
+        let region_epoch = Some(RegionEpoch { conf_ver: 9, version: 9 });
+        let region = Region { id, start_key, end_key, region_epoch, peers: vec![peer], ..Region::default() };
+        let report = Report { region: region.into(), leader: Some(peer), ..Report::default() };
+        placement.decide(Command::Report(report.into())).await.unwrap();
+    };
+    let is_shown = async |nokv_stray_regions: Vec<u64>| {
+        let stats = Some(StoreStats { store_id: STORE.0, nokv_stray_regions, ..StoreStats::default() });
+        placement.store_heartbeat(StoreHeartbeatRequest { stats, ..Default::default() }).await.unwrap();
+        placement.problems().await.unwrap().iter().any(|problem| problem.remedy.ends_with("replace store 1"))
+    };
+    report(100, "", "m").await;
+    assert!(!is_shown(vec![50]).await, "it may be the last copy of the other keys");
+    report(101, "m", "").await;
+    assert!(is_shown(vec![50]).await);
+    assert!(!is_shown(vec![101]).await, "that region exists");
+    assert!(!is_shown(Vec::new()).await);
+    placement.raftstore().stop();
+    running.join();
+}
+
+#[tokio::test]
 async fn the_key_map_reads_a_large_map_in_groups_and_not_in_each_step() {
     let (placement, running) = leader(Arc::default()).await;
     let report = async |at: u8, lookups| {

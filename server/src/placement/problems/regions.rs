@@ -68,12 +68,17 @@ impl Surroundings {
 pub(super) fn problems(leader: &LeaderState, health: &StoreHealth, counts: &RegionCounts, now_ms: u64) -> Vec<Problem> {
     const FIND: &str = "if it lasts, find them with `nokv regions`, and check their nodes with `nokv doctor`";
     let (state, mut problems) = (&leader.state, Vec::new());
+    // Otherwise a recovery may need a stray replica, so nobody is advised to discard it.
+    let is_all_served = counts.without_majority == 0 && counts.without_leader == 0 && !state.regions().has_gap();
     for id in state.stores().map(StoreRecord::id) {
         let (condition, trouble) = health.condition(leader, id, now_ms);
         problems.extend(trouble.map(|trouble| trouble.problem(id, condition)));
         if let Some(sync_ms) = leader.scheduler.slow_sync_ms(id).filter(|_| condition == StoreCondition::Up) {
             let cause = format!("store {id} is slow: a sync of its Raft log takes {sync_ms} ms or more");
             problems.push(Problem::warning("stores", cause, "check its disk; it is given no leaders meanwhile"));
+        }
+        if is_all_served && condition != StoreCondition::Tombstone {
+            problems.extend(health.stray_problem(id, state.regions()));
         }
         if let Some((report, _)) = leader.scheduler.last_word(id, now_ms)
             && condition != StoreCondition::Tombstone

@@ -146,6 +146,15 @@ impl ReadDelegates {
         self.table().write().admissions.merge_outcomes.insert(region, outcome.clone());
     }
 
+    /// Each source that still has a peer here, paired with each region that it is known to have become.
+    pub(crate) fn missed_merges(&self) -> Vec<(RegionId, RegionId)> {
+        let (table, mut merges) = (self.table().read(), Vec::new());
+        for (source, outcome) in &table.admissions.merge_outcomes {
+            merges.extend(outcome.successors().map(|successor| (*source, successor.region)));
+        }
+        merges
+    }
+
     /// Whether all that lives here in `start..end` is known to be merged into `region`, up to this version. If not, one
     /// of them may yet create it here by a split, and its log then needs those that were merged into it.
     pub(crate) fn only_merged_block(&self, region: RegionId, version: u64, start: &Bytes, end: &Bytes) -> bool {

@@ -231,7 +231,9 @@ impl<E: Engine> Raftstore<E> {
             let has_full_member = || state.region.peers.iter().any(|peer| disks.is_low(StoreId(peer.store_id)));
             !is_hibernated && (self.is_disk_low() || state.role == Role::Leader && has_full_member())
         });
-        disks.shrinking.measure(&self.shared.engine, &regions)
+        disks.shrinking.measure(&self.shared.engine, &regions)?;
+        disks.shrinking.count_merged(&self.shared.delegates.missed_merges());
+        Ok(())
     }
 
     /// A view under the lease; `None` if there is no lease, or if the region changed meanwhile.

@@ -6,6 +6,8 @@
 //! 3. A leader whose replica is below that size sends one, marked with [`SHRINKS`].
 //! 4. The full store compares it with its replica as it arrives ([`ShrinkCheck`]).
 //!
+//! The sources of a merge that the full store has missed count as part of their target: only its snapshot ends them.
+//!
 //! Estimates only decide when it is tried. The invariants rest on step 4: a snapshot that is taken is empty, or smaller
 //! than the replica by a sixteenth; and none takes more than the room that the node allows. Each attempt doubles the
 //! pause before the next one, since a wrong estimate may stay wrong.
@@ -15,10 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_engine::Engine;
+use nokv_proto::metapb::Region;
 use nokv_transport::{RegionId, SnapshotSource};
 use parking_lot::Mutex;
 
-use crate::snapshot::RegionSnapshot;
+use crate::snapshot::replaced_by;
 use crate::{RegionExt as _, RegionStatus, StoreError};
 
 /// The context of a `MsgSnapshot` that is sent only to free space.
@@ -46,6 +49,8 @@ pub(crate) struct Shrinking {
 struct Replica {
     /// The engine's estimate; `None` until there is one, and during a pause.
     bytes: Option<u64>,
+    /// The estimates of the replicas here that were merged into it elsewhere.
+    merged_bytes: u64,
     /// Rounds since the last estimate or attempt.
     age_rounds: u64,
     /// Rounds from the last attempt to the next estimate.
@@ -82,9 +87,22 @@ impl Shrinking {
         Ok(())
     }
 
+    /// Ends a round: adds the estimate of each source to that of its target. `merges` has pairs of them.
+    pub(crate) fn count_merged(&self, merges: &[(RegionId, RegionId)]) {
+        let mut replicas = self.replicas.lock();
+        replicas.values_mut().for_each(|replica| replica.merged_bytes = 0);
+        for (source, target) in merges {
+            let bytes = replicas.get(source).and_then(|source| source.bytes).unwrap_or(0);
+            if let Some(target) = replicas.get_mut(target) {
+                target.merged_bytes += bytes;
+            }
+        }
+    }
+
     /// Estimated size of this store's replica.
     pub(crate) fn bytes(&self, region: RegionId) -> Option<u64> {
-        self.replicas.lock().get(&region)?.bytes
+        let replica = self.replicas.lock().get(&region).copied()?;
+        Some(replica.bytes? + replica.merged_bytes)
     }
 
     /// The estimate below which a snapshot is welcome here. Half of the room is left for the estimate's error, and an
@@ -96,12 +114,12 @@ impl Shrinking {
     }
 
     /// A snapshot that is marked with [`SHRINKS`] begins to arrive.
-    pub(crate) fn begin<E: Engine>(self: &Arc<Self>, engine: &E, region: RegionId) -> Result<ShrinkCheck, String> {
-        if let Some(replica) = self.replicas.lock().get_mut(&region) {
+    pub(crate) fn begin<E: Engine>(self: &Arc<Self>, engine: &E, region: &Region) -> Result<ShrinkCheck, String> {
+        if let Some(replica) = self.replicas.lock().get_mut(&region.region_id()) {
             let pause_rounds = (replica.pause_rounds * 2).clamp(1, PAUSE_ROUNDS_MAX);
-            *replica = Replica { bytes: None, age_rounds: 0, pause_rounds };
+            *replica = Replica { pause_rounds, ..Replica::default() };
         }
-        let old = RegionSnapshot::make(engine, region).map_err(|error| error.to_string())?.content.open(READ_BYTES);
+        let old = replaced_by(engine, region, READ_BYTES).map_err(|error| error.to_string())?;
         Ok(ShrinkCheck { shrinking: Arc::clone(self), old, old_bytes: 0, new_bytes: 0 })
     }
 }

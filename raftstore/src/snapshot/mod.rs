@@ -84,6 +84,23 @@ impl RegionSnapshot {
     }
 }
 
+/// Reads the data here that a snapshot of `new` would replace: its replica, and the sources of merges in its range.
+pub(crate) fn replaced_by<E: Engine>(
+    engine: &E,
+    new: &Region,
+    chunk_bytes: usize,
+) -> Result<Box<dyn SnapshotSource>, StoreError> {
+    let view = engine.view();
+    let mut old = RegionRecord::load(&view, new.region_id())?.region;
+    if new.start_key < old.start_key {
+        old.start_key = new.start_key.clone();
+    }
+    if !old.end_key.is_empty() && (new.end_key.is_empty() || new.end_key > old.end_key) {
+        old.end_key = new.end_key.clone();
+    }
+    Ok(ViewContent::new(view, old).open(chunk_bytes))
+}
+
 /// Sends a snapshot that raft has asked for.
 #[derive(Debug)]
 pub struct SnapshotSender {

@@ -81,7 +81,7 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             .ok_or("the message does not describe a snapshot for a peer of this store")?;
         let SnapshotHead { region, safe_point } = head;
         let reserved = self.reserve(region.region_id())?;
-        let check = (raft.context == SHRINKS).then(|| self.shrinking.begin(&self.engine, region.region_id()));
+        let check = (raft.context == SHRINKS).then(|| self.shrinking.begin(&self.engine, &region));
         let shrink_check = check.transpose()?;
         let index = raft.get_snapshot().get_metadata().index;
         let number = self.counter.fetch_add(1, Ordering::Relaxed);

@@ -190,6 +190,31 @@ fn a_full_follower_gives_up_the_keys_of_a_split_that_it_has_missed() {
 }
 
 #[test]
+fn a_full_follower_gives_up_the_source_of_a_merge_that_it_has_missed() {
+    // Region 1 keeps nothing but the key 0, and is then given the four values that are left of region 2.
+    let mut it = OneFull::new(Config { hibernate_after_ticks: 0, ..Config::default() });
+    it.cluster.node(it.full).handle.note_disk(false);
+    let mut split = it.cluster.node(it.leader).split(1, 2, &[1]);
+    it.run(1, PLENTY);
+    assert_eq!(split.try_recv(), Ok(Some(Ok(()))));
+    it.cluster.node(it.full).handle.note_disk(true);
+    it.cluster.run(Duration::from_secs(1));
+    let (leader, mut batch) = (it.cluster.elect(2), WriteBatch::new());
+    for key in 5..64_u8 {
+        batch.delete(Cf::Raw, &[key]);
+    }
+    let state = it.cluster.node(leader).state(2);
+    let _written = it.cluster.node(leader).propose(2, state.term, state.region.epoch(), batch);
+    it.cluster.run(Duration::from_secs(1));
+    let _merged = it.cluster.node(leader).merge(2, 1);
+    it.cluster.run(Duration::from_secs(5));
+    assert!(it.cluster.node(leader).find(2).is_none() && it.cluster.node(it.full).find(2).is_some());
+    it.run(10, PLENTY);
+    assert_eq!(it.state().0, 5);
+    assert!(it.cluster.node(it.full).find(2).is_none());
+}
+
+#[test]
 fn a_full_follower_without_any_room_takes_only_an_empty_region() {
     let mut it = OneFull::new(Config::default());
     it.write(32..64, false);

@@ -22,6 +22,12 @@ impl<E: Engine> Raftstore<E> {
         delegates.iter().filter(|it| it.is_stray()).map(|it| it.state().region.clone()).collect()
     }
 
+    /// Whether the replica of `region` has learnt of its merge, and only waits for its target.
+    #[doc(hidden)]
+    pub fn knows_of_merge(&self, region: RegionId) -> bool {
+        self.delegates().missed_merges().iter().any(|(source, _)| *source == region)
+    }
+
     /// Has the replica of `region` ask `stores` once whether it was removed or merged. Any store may be named.
     #[doc(hidden)]
     pub fn ask_stores(&self, region: RegionId, stores: Vec<StoreId>) {

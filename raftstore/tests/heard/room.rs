@@ -192,7 +192,7 @@ fn a_full_follower_gives_up_the_keys_of_a_split_that_it_has_missed() {
 #[test]
 fn a_full_follower_gives_up_the_source_of_a_merge_that_it_has_missed() {
     // Region 1 keeps nothing but the key 0, and is then given the four values that are left of region 2.
-    let mut it = OneFull::new(Config { hibernate_after_ticks: 0, ..Config::default() });
+    let mut it = OneFull::new(Config::default());
     it.cluster.node(it.full).handle.note_disk(false);
     let mut split = it.cluster.node(it.leader).split(1, 2, &[1]);
     it.run(1, PLENTY);
@@ -209,6 +209,8 @@ fn a_full_follower_gives_up_the_source_of_a_merge_that_it_has_missed() {
     let _merged = it.cluster.node(leader).merge(2, 1);
     it.cluster.run(Duration::from_secs(5));
     assert!(it.cluster.node(leader).find(2).is_none() && it.cluster.node(it.full).find(2).is_some());
+    it.cluster.run(Duration::from_secs(15));
+    assert!(it.cluster.node(it.full).handle.knows_of_merge(RegionId(2)));
     it.run(10, PLENTY);
     assert_eq!(it.state().0, 5);
     assert!(it.cluster.node(it.full).find(2).is_none());

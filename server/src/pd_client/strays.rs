@@ -22,13 +22,13 @@ const ROUND_MAX: usize = 128;
 /// A replica is reported once it has asked all stores this many times in a row.
 const ASKED_IN_VAIN: usize = 6;
 
-/// By region that placement does not know: how often its replica has asked all stores.
+/// By region that placement does not know: how often its replica has asked all stores in vain.
 #[derive(Debug, Default)]
 struct Unanswered(BTreeMap<u64, usize>);
 
 impl Unanswered {
-    fn note(&mut self, region_id: u64, is_placed: bool) {
-        if is_placed {
+    fn note(&mut self, region_id: u64, is_accounted_for: bool) {
+        if is_accounted_for {
             self.0.remove(&region_id);
         } else {
             *self.0.entry(region_id).or_default() += 1;
@@ -61,7 +61,7 @@ pub(super) async fn check_strays<E: Engine>(
             last_id = here.id;
             // The heartbeats report it if placement cannot be reached.
             let Ok(placed) = placed_region(&link, here.id).await else { break };
-            unanswered.note(here.id, placed.is_some());
+            unanswered.note(here.id, placed.is_some() || raftstore.knows_of_merge(here.region_id()));
             let all = || addresses.entries().into_keys().collect::<Vec<StoreId>>();
             let stores = stores_to_ask(&here, raftstore.store_id(), placed.as_ref()).unwrap_or_else(all);
             if !stores.is_empty() {

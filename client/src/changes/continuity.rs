@@ -9,6 +9,7 @@ use nokv_proto::history::{Ended, Lineage, Position};
 use super::position::FeedPosition;
 use crate::failpoints::FEED_IGNORES_HISTORY;
 
+#[derive(Clone)]
 pub(super) struct Continuity {
     pub(super) position: FeedPosition,
     /// The last lineage that was accepted, and its horizon.

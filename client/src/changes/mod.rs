@@ -10,10 +10,12 @@
 //! | `streams.rs` | one stream to each store, for all parts |
 //! | `transactions.rs` | whole transactions in commit order |
 //! | `position.rs`, `continuity.rs` | where a consumer stands; whether the cluster still has what it has seen |
+//! | `lookup.rs` | the requests that precede an event |
 //! | `named.rs` | feeds whose position the cluster stores |
 
 mod continuity;
 pub(crate) mod event;
+mod lookup;
 pub(crate) mod named;
 mod part;
 pub(crate) mod position;
@@ -28,12 +30,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use nokv_percolator::{Span, Timestamp, failpoint};
-use nokv_proto::history::{Lineage, Position};
+use nokv_percolator::{Span, Timestamp};
+use nokv_proto::history::Position;
 use nokv_spaces::span_of_prefix;
 
 use self::continuity::Continuity;
 use self::event::ChangeEvent;
+use self::lookup::{Lookup, Verdict, judge};
 use self::named::NamedFeed;
 use self::part::{Part, Step};
 use self::position::FeedPosition;
@@ -41,9 +44,7 @@ use self::streams::Streams;
 use self::transactions::Transactions;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
-use crate::failpoints::FEED_IGNORES_HISTORY;
 use crate::read::scan::ScanRange;
-use crate::refusal::THIS_CLIENT;
 use crate::space::Space;
 
 /// The most responses that share one request for the lineage.
@@ -56,8 +57,9 @@ pub struct Changes {
     range: ScanRange,
     stored: Vec<ScanRange>,
     continuity: Continuity,
-    /// The request for the lineage, while it is under way. No response is taken in meanwhile.
-    lookup: Option<BoxFuture<'static, Result<(Lineage, u64)>>>,
+    verdict: Lookup<Verdict>,
+    /// The record of `space`, for the resolved timestamp that is the next event.
+    record: Lookup<Bytes>,
     fails_with_history: bool,
     takes_receipts: bool,
     /// The timestamp of an invalidation that precedes all other events.
@@ -126,7 +128,8 @@ impl Changes {
             range,
             stored,
             continuity: Continuity::new(from.into()),
-            lookup: None,
+            verdict: Lookup::new(),
+            record: Lookup::new(),
             fails_with_history: false,
             takes_receipts: true,
             void_at: None,
@@ -144,7 +147,7 @@ impl Changes {
 
     /// Discards all that was received, and subscribes from `position`.
     fn start(&mut self, position: FeedPosition) {
-        self.lookup = None;
+        (self.verdict, self.record) = (Lookup::new(), Lookup::new());
         self.parts.clear();
         self.positions.clear();
         self.ready.clear();
@@ -215,7 +218,7 @@ impl Changes {
         Changes { transactions: Some(Transactions::new(buffer_bytes_max)), ..self }
     }
 
-    /// Waits for the next event. Dropping the future loses nothing.
+    /// Waits for the next event. Dropping the future loses nothing: the next call continues its requests.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a part of the range was not served within the client's deadline: call it again to keep
@@ -236,7 +239,11 @@ impl Changes {
             if let Some(&ChangeEvent::Resolved(resolved)) = self.ready.front() {
                 if let Some(space) = &self.space {
                     // Never from the cache: a position must not pass the drop of its space.
-                    Box::pin(space.record()).await?;
+                    let ask = || {
+                        let space = space.clone();
+                        async move { space.record().await }.boxed()
+                    };
+                    self.record.finish(ask).await?;
                 }
                 self.continuity.position.resolved = resolved;
             }
@@ -265,50 +272,26 @@ impl Changes {
         Ok(())
     }
 
-    /// The lineage and its horizon. The request outlives the call, since a consumer of several feeds may never wait for
-    /// a whole round trip.
-    async fn look_up_lineage(&mut self) -> Result<(Lineage, u64)> {
-        // The first receipt covers what the consumer has read before it subscribed.
-        let wants_receipt = self.continuity.wants_receipt || (self.continuity.is_new() && self.takes_receipts);
-        loop {
-            let (client, is_resumed) = (self.client.clone(), self.lookup.is_some());
-            let ask = move || async move { client.lineage_and_horizon(wants_receipt).await }.boxed();
-            let found = self.lookup.get_or_insert_with(ask).await;
-            self.lookup = None;
-            match found {
-                // The deadline may have passed while the consumer paused.
-                Err(error) if is_resumed && error.is_retryable() => {}
-                found => return found,
-            }
-        }
-    }
-
-    /// Returns the present if what the consumer has is void. It changes no position before its last wait.
+    /// Returns the present if what the consumer has is void.
     async fn check_history(&mut self) -> Result<Option<Timestamp>> {
-        let (lineage, horizon) = self.look_up_lineage().await?;
-        if let Err(ended) = self.continuity.check(&lineage) {
-            if self.fails_with_history {
-                return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: ended.tagged() });
+        let (client, space, continuity) = (&self.client, &self.space, &self.continuity);
+        let (fails, takes_receipts) = (self.fails_with_history, self.takes_receipts);
+        let ask = move || judge(client.clone(), space.clone(), continuity.clone(), fails, takes_receipts).boxed();
+        let verdict = self.verdict.finish(ask).await?;
+        let (lineage, horizon, void_at) = match verdict {
+            Verdict::Ended { history, now } => {
+                self.start(FeedPosition::in_history(history, now));
+                return Ok(Some(now));
             }
-            let now = self.client.timestamp().await?;
-            self.start(FeedPosition::in_history(lineage.current(), now));
-            return Ok(Some(now));
-        }
-        let mut is_void = false;
-        if self.continuity.is_new() && !self.fails_with_history && !failpoint::is_on(FEED_IGNORES_HISTORY) {
-            is_void = self.position().is_doubtful(&lineage, self.takes_receipts);
-            if let Some(space) = &self.space {
-                is_void |= space.is_replacement_since(self.resolved).await?;
-            }
-        }
-        let now = if is_void { Some(self.client.timestamp().await?) } else { None };
+            Verdict::Continues { lineage, horizon, void_at } => (lineage, horizon, void_at),
+        };
         // No receipt covers what was received and not yet delivered, so the new history may lack it.
         let has_moved = !self.continuity.is_new() && ![0, lineage.current()].contains(&self.position().history);
         if has_moved && self.takes_receipts {
             self.start(self.position());
         }
         self.continuity.accept(lineage, horizon);
-        Ok(now)
+        Ok(void_at)
     }
 
     fn follow(&mut self, mut part: Part) {

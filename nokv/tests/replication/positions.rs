@@ -204,3 +204,15 @@ async fn a_feed_advances_for_a_consumer_that_never_waits_for_a_round_trip() {
     let has_arrived = async || matches!(feed.next().now_or_never(), Some(Ok(ChangeEvent::Change(_))));
     until_async("the change arrives", has_arrived).await;
 }
+
+/// It also reads the space's record, at its start and before each resolved timestamp.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_feed_of_a_space_advances_for_a_consumer_that_never_waits_for_a_round_trip() {
+    let cluster = Cluster::start(&[]);
+    let space = cluster.client.space("carts").await.unwrap();
+    let from = cluster.client.timestamp().await.unwrap();
+    let mut feed = space.changes("", from);
+    let is_resolved = async || matches!(feed.next().now_or_never(), Some(Ok(ChangeEvent::Resolved(_))));
+    until_async("a resolved timestamp arrives", is_resolved).await;
+    assert!(feed.position().timestamp() > from);
+}

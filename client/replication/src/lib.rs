@@ -28,6 +28,7 @@
 //! | module | what |
 //! | --- | --- |
 //! | `site`, `control`, `steps` | one cluster and its record; calls to its placement; steps across its regions |
+//! | `window` | how much data the steps send at once |
 //! | `link`, `options`, `error`, `failpoints` | two clusters; settings; errors; planted bugs |
 //! | `preflight`, `source` | the checks before a change, and previews; whether a cluster has lost data |
 //! | `start`, `stop`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
@@ -77,6 +78,7 @@ mod stop;
 mod switchover;
 pub mod two_way;
 mod verify;
+mod window;
 
 pub use control::{Call, Control};
 pub use discarded::{Archive, Discarded};

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Settings of a replicator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Batches of changes, or pages of a copy, that are on their way at once. Default 16.
+    /// Batches of changes, or pages of a copy, that are on their way at once; fewer on a slow link. Default 16.
     pub in_flight: usize,
     /// Size at which a batch of changes is full. Default 1 MiB.
     pub batch_bytes: usize,

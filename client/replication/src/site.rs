@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::control::{Call, Control, GrpcControl};
 use crate::error::{Error, Result};
 use crate::options::Options;
+use crate::window::Window;
 
 /// How often a record is read while a command waits for it to change.
 pub(crate) const POLL: Duration = Duration::from_millis(50);
@@ -30,6 +31,7 @@ pub struct Site {
     client: Client,
     pub(crate) control: Arc<dyn Control>,
     pub(crate) options: Options,
+    pub(crate) window: Arc<Window>,
     /// Set before a change is sent.
     has_changed: Arc<AtomicBool>,
 }
@@ -43,7 +45,8 @@ impl Site {
 
     /// Like [`Site::connect`], over your own connection to placement.
     pub fn new(name: &str, client: Client, control: Arc<dyn Control>) -> Self {
-        Site { name: name.into(), client, control, options: Options::default(), has_changed: Arc::default() }
+        let window = Arc::new(Window::new());
+        Site { name: name.into(), client, control, options: Options::default(), window, has_changed: Arc::default() }
     }
 
     /// The same with other settings.

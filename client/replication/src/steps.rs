@@ -105,6 +105,7 @@ impl Side<'_> {
             }
             request
         };
+        let _room = self.site.window.enter(request).await;
         let (region, mut response) = self.send(Key::encode(&request.start_key).as_encoded(), within).await?;
         response.resume_key = response.resume_key.or_else(|| cut(&region, &request.end_key));
         Ok(response)

@@ -31,8 +31,11 @@ use super::{Error, Result, TwoWay};
 /// New keys in a round after an idle one, and in any round.
 const ROUND_KEYS_FIRST: usize = 16;
 const ROUND_KEYS_MAX: usize = 4_096;
-/// The size of the values that a round should read. The number of keys adapts to it.
-const ROUND_BYTES: usize = 32 << 20;
+/// The size of the values that a round should read. The number of keys adapts to it. It shrinks after an error, since
+/// requests that were too large for the link would time out again, and grows after a round within `ROUND_TIME`.
+const ROUND_BYTES_MAX: usize = 32 << 20;
+const ROUND_BYTES_MIN: usize = 1 << 20;
+const ROUND_TIME: Duration = Duration::from_secs(4);
 /// The feeds are not read while so many keys wait.
 const WAITING_KEYS_MAX: usize = 4 * ROUND_KEYS_MAX;
 /// Dead keys that are remembered until they can be removed. The next sweep finds the others.
@@ -123,6 +126,8 @@ struct Session<'t> {
     /// The latest commit timestamp in each feed.
     reported: [Timestamp; 2],
     round_keys: usize,
+    /// It outlives the session.
+    round_bytes: &'t mut usize,
     /// The entries that passes have read in this round, and the size of their values.
     scanned: (usize, usize),
 }
@@ -135,6 +140,7 @@ impl TwoWay {
     /// Those that are not [retryable](Error::is_retryable). It reports the others to `report`, and resumes.
     pub async fn run(&self, mut report: impl FnMut(Event) + Send) -> Result<Infallible> {
         let (mut jobs, mut spaces, mut backoff) = (Vec::new(), None, Backoff::default());
+        let mut round_bytes = ROUND_BYTES_MAX;
         let spaces_of = |halves: &[Half; 2]| halves.each_ref().map(|half| half.layout.space);
         let error = loop {
             let began = Instant::now();
@@ -146,13 +152,14 @@ impl TwoWay {
                     end(&jobs).await;
                     jobs = halves.each_ref().map(job).into();
                 }
-                beside(&jobs, Box::pin(self.follow(halves, &jobs, &mut report))).await
+                beside(&jobs, Box::pin(self.follow(halves, &jobs, &mut round_bytes, &mut report))).await
             };
             if let Err(error) = outcome.await {
                 error.report_to(&jobs);
                 if !error.is_retryable() {
                     break error;
                 }
+                round_bytes = bytes_after_error(round_bytes);
                 report(Event::Retrying(error));
             }
             backoff.reset_if_lasted(began);
@@ -173,9 +180,15 @@ impl TwoWay {
     }
 
     /// Returns if a feed cannot continue, a cluster has begun another history, or a comparison was ordered.
-    async fn follow(&self, halves: [Half; 2], jobs: &[Owner], report: &mut (impl FnMut(Event) + Send)) -> Result<()> {
+    async fn follow(
+        &self,
+        halves: [Half; 2],
+        jobs: &[Owner],
+        round_bytes: &mut usize,
+        report: &mut (impl FnMut(Event) + Send),
+    ) -> Result<()> {
         let (mut past, resumed) = Past::resume(&halves).await?;
-        let mut session = Session::new(self, &halves, resumed.clone());
+        let mut session = Session::new(self, &halves, resumed.clone(), round_bytes);
         let mut next_store = Instant::now();
         // A replicator that was killed may have left counts.
         let mut has_counts = true;
@@ -222,15 +235,17 @@ impl TwoWay {
 }
 
 impl<'t> Session<'t> {
-    fn new(two_way: &'t TwoWay, halves: &'t [Half; 2], gathered: [Progress; 2]) -> Self {
+    fn new(two_way: &'t TwoWay, halves: &'t [Half; 2], gathered: [Progress; 2], round_bytes: &'t mut usize) -> Self {
         let feeds = Side::BOTH.map(|side| {
             let half = side.of(halves);
             let (start, end) = half.layout.space.prefix_range(&[]);
             half.cluster.client.changes(ScanRange { start, end }, side.of(&gathered).resolved).failing_with_history()
         });
         let (waiting, dead, removable) = Default::default();
-        let (reported, round_keys) = ([Timestamp::ZERO; 2], ROUND_KEYS_FIRST);
-        Self { two_way, halves, feeds, gathered, waiting, dead, removable, reported, round_keys, scanned: (0, 0) }
+        // The size of the values is not known yet.
+        let round_keys = if *round_bytes < ROUND_BYTES_MAX { 1 } else { ROUND_KEYS_FIRST };
+        let (reported, scanned) = ([Timestamp::ZERO; 2], (0, 0));
+        Self { two_way, halves, feeds, gathered, waiting, dead, removable, reported, round_keys, round_bytes, scanned }
     }
 
     /// Gathers the keys of a round.
@@ -250,7 +265,7 @@ impl<'t> Session<'t> {
         let is_idle = self.waiting.is_empty() && self.gathered.iter().all(|progress| progress.pass.is_none());
         let mut until = Instant::now() + if is_idle { STORE_INTERVAL * 2 } else { linger };
         let (keys_max, mut bytes, mut side) = (self.waiting.len() + self.round_keys, 0, Side::First);
-        while self.waiting.len() < keys_max && bytes < ROUND_BYTES {
+        while self.waiting.len() < keys_max && bytes < *self.round_bytes {
             // The feeds take turns, so that neither starves the other.
             let Ok((from, event)) = timeout_at(until, next_event(&mut self.feeds, side.other())).await else { break };
             side = from;
@@ -332,7 +347,8 @@ impl<'t> Session<'t> {
 
         let (scanned, bytes_scanned) = std::mem::take(&mut self.scanned);
         let bytes_read: usize = outcomes.iter().map(|outcome| outcome.bytes_read).sum();
-        self.round_keys = next_round_keys(tried.len().max(scanned), bytes_read.max(bytes_scanned));
+        *self.round_bytes = next_round_bytes(*self.round_bytes, bytes_read, now.elapsed());
+        self.round_keys = next_round_keys(tried.len().max(scanned), bytes_read.max(bytes_scanned), *self.round_bytes);
         for (key, reason) in outcomes.iter().flat_map(|outcome| &outcome.blocked) {
             if tried.get_mut(key).is_some_and(|waiting| !std::mem::replace(&mut waiting.is_reported, true)) {
                 report(reason.clone());
@@ -372,9 +388,19 @@ async fn end(jobs: &[Owner]) {
     }
 }
 
+fn bytes_after_error(round_bytes: usize) -> usize {
+    (round_bytes / 8).max(ROUND_BYTES_MIN)
+}
+
+/// Only a round that was nearly full shows what the link carries.
+fn next_round_bytes(round_bytes: usize, bytes_read: usize, took: Duration) -> usize {
+    let has_room = bytes_read >= round_bytes / 2 && took < ROUND_TIME;
+    if has_room { (round_bytes + round_bytes / 4).min(ROUND_BYTES_MAX) } else { round_bytes }
+}
+
 /// The number of new keys in a round, after one that has read so many keys and bytes.
-fn next_round_keys(keys: usize, bytes: usize) -> usize {
-    let fitting = keys.max(1).saturating_mul(ROUND_BYTES) / bytes.max(1);
+fn next_round_keys(keys: usize, bytes: usize, round_bytes: usize) -> usize {
+    let fitting = keys.max(1).saturating_mul(round_bytes) / bytes.max(1);
     (keys * 4).clamp(ROUND_KEYS_FIRST, ROUND_KEYS_MAX).min(fitting).max(1)
 }
 
@@ -394,8 +420,22 @@ mod tests {
 
     #[test]
     fn rounds_grow_with_small_values_and_shrink_with_large_ones() {
-        let next = |keys, value_bytes: usize| next_round_keys(keys, keys * value_bytes);
+        let next = |keys, value_bytes: usize| next_round_keys(keys, keys * value_bytes, ROUND_BYTES_MAX);
         assert_eq!([next(0, 0), next(16, 100), next(4_096, 100)], [16, 64, 4_096]);
         assert_eq!([next(16, 1 << 20), next(4_096, 8 << 20), next(1, 64 << 20)], [32, 4, 1]);
+    }
+
+    #[test]
+    fn rounds_shrink_after_errors_and_grow_only_while_they_are_prompt() {
+        let small = bytes_after_error(bytes_after_error(ROUND_BYTES_MAX));
+        assert_eq!([small, bytes_after_error(small)], [ROUND_BYTES_MIN; 2]);
+        assert_eq!(next_round_keys(16, 16 << 20, small), 1);
+        // Over links of 1 and 100 MiB a second.
+        let settled = [1, 100].map(|rate: usize| {
+            let took = |bytes: usize| Duration::from_micros((bytes / rate) as u64);
+            (0..50).fold(small, |bytes, _| next_round_bytes(bytes, bytes, took(bytes))) >> 20
+        });
+        assert_eq!(settled, [3, 32]);
+        assert_eq!(next_round_bytes(small, 100, Duration::ZERO), small);
     }
 }

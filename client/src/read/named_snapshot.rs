@@ -14,7 +14,7 @@ use tonic::{Code, Response, Status};
 use super::snapshot::Snapshot;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::placement::link::PlacementLeader;
+use crate::placement::link::{PlacementLeader, PlacementLink, may_have_moved};
 use crate::refusal::THIS_CLIENT;
 use crate::routing::budget::{Budget, Wait};
 use crate::rpc::grpc::words;
@@ -147,7 +147,9 @@ impl Client {
                 Err(_) => return Err(budget.expired()),
             };
             let reason = format!("placement: {}", words(&status));
-            if !matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) {
+            // A broken connection has other codes too, and so has a rejected certificate.
+            let is_broken = may_have_moved(&status) && !PlacementLink::is_refused(&status);
+            if !is_broken && !matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) {
                 return Err(refused("placement", errors::of_status(&status)));
             }
             budget.note_unreached(reason);

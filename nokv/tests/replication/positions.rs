@@ -3,9 +3,11 @@
 
 use std::io::Read as _;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::FutureExt as _;
 use nokv_client::{ChangeEvent, Changes, ErrorCode, ScanRange};
+use tonic::{Response, Status};
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
 use crate::harness::{nokv, until_async};
@@ -215,4 +217,15 @@ async fn the_feed_of_a_space_advances_for_a_consumer_that_never_waits_for_a_roun
     let is_resolved = async || matches!(feed.next().now_or_never(), Some(Ok(ChangeEvent::Resolved(_))));
     until_async("a resolved timestamp arrives", is_resolved).await;
     assert!(feed.position().timestamp() > from);
+}
+
+/// A forwarded port resets each connection while its node restarts. A refusal would end a feed for good.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_request_to_placement_outlasts_connections_that_keep_breaking() {
+    let (cluster, calls) = (Cluster::start(&[]), AtomicU32::new(0));
+    let call = cluster.client.call_placement("look up history", |_| {
+        let is_down = calls.fetch_add(1, Ordering::Relaxed) < 4;
+        std::future::ready(if is_down { Err(Status::unknown("connection reset")) } else { Ok(Response::new(())) })
+    });
+    call.await.unwrap();
 }

@@ -88,7 +88,10 @@ impl Site {
         }
         // In key order, a name precedes what it names.
         let (mut created, mut batch, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
-        let mut units = units.into_values().peekable();
+        // Reads count toward the limits of a transaction too.
+        let (units, too_large): (Vec<_>, Vec<_>) = units.into_values().partition(|unit| side.fits_transaction(unit));
+        replayed.conflicts.extend(too_large.iter().flatten().map(|(index, _)| index));
+        let mut units = units.into_iter().peekable();
         while let Some(unit) = units.next() {
             bytes += bytes_of(&unit);
             batch.push(unit);
@@ -131,7 +134,7 @@ impl Side<'_> {
                 continue;
             }
             let fate = unit.iter().filter_map(|(index, _)| fates.get(index).copied()).max().filter(|_| is_named);
-            if fate != Some(Fate::Unchanged) || !self.fits_transaction(unit) {
+            if fate != Some(Fate::Unchanged) {
                 replayed.has_doubts |= fate == Some(Fate::Unknown);
                 replayed.conflicts.extend(unit.iter().map(|(index, _)| index));
                 continue;

@@ -134,8 +134,8 @@ fn check_fits(kept: &BTreeMap<RegionId, RegionRecord>, wanted: &[&Region], store
         let Some(record) = kept.get(&region.region_id()) else {
             return mismatch(format!("region {} is not in the directory", region.id));
         };
-        if matches!(record.liveness, Liveness::Tombstone | Liveness::Removing) {
-            // It was removed, which the file need not know.
+        if matches!(record.liveness, Liveness::Tombstone | Liveness::Removing | Liveness::Merged(_)) {
+            // It was removed or merged, which the file need not know.
             continue;
         }
         let (kept, wanted) = (record.region.epoch(), region.epoch());

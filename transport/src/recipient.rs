@@ -6,7 +6,7 @@ use tonic::Status;
 use tonic::codegen::http::{HeaderMap, HeaderName};
 
 const CLUSTER: HeaderName = HeaderName::from_static(Recipient::CLUSTER_HEADER);
-const STORE: HeaderName = HeaderName::from_static("nokv-store-id");
+const STORE: HeaderName = HeaderName::from_static(Recipient::STORE_HEADER);
 /// Marks a refusal.
 const MISDIRECTED: &str = "nokv-misdirected";
 
@@ -23,6 +23,8 @@ pub struct Recipient {
 impl Recipient {
     /// The header that names the cluster.
     pub const CLUSTER_HEADER: &str = "nokv-cluster-id";
+    /// The header that names the store.
+    pub const STORE_HEADER: &str = "nokv-store-id";
 
     /// Any node of a cluster.
     #[must_use]

@@ -2,6 +2,7 @@
 //! them only in the gRPC library, so this goes by the user agent. An unknown library counts as NoKV's: hiding spaces
 //! from their own client would be the worse mistake.
 
+use nokv_transport::Recipient;
 use tonic::metadata::MetadataMap;
 
 /// The minor version of tonic with which the first release of NoKV was built.
@@ -19,8 +20,8 @@ pub(super) fn is_client_rust(headers: &MetadataMap) -> bool {
 
 fn uses(headers: &MetadataMap, is_library: fn(&str) -> bool) -> bool {
     let agent = headers.get("user-agent").and_then(|agent| agent.to_str().ok());
-    // A program may put its own name first.
-    agent.is_some_and(|agent| agent.split(' ').any(is_library))
+    // A program may put its own name first. A proxy may replace the agent, but only NoKV's client names the store.
+    agent.is_some_and(|agent| agent.split(' ').any(is_library)) && !headers.contains_key(Recipient::STORE_HEADER)
 }
 
 fn is_early_tonic(product: &str) -> bool {
@@ -42,6 +43,10 @@ mod tests {
         let foreign = ["grpc-go/1.63.2", "app grpc-java-netty/1.48.0", "grpc-rust/0.8 grpc-c/14.0", "tonic/0.10.2"];
         assert!(foreign.iter().all(is_foreign_agent));
         assert!(!["tonic/0.14.9", "tonic/0.15.0", "tonic/1.0.0", "curl/8", ""].iter().any(is_foreign_agent));
-        assert!(!is_foreign(&MetadataMap::new()));
+        let mut headers = MetadataMap::new();
+        assert!(!is_foreign(&headers));
+        headers.insert("user-agent", "grpc-go/1.63.2".parse().unwrap());
+        headers.insert(Recipient::STORE_HEADER, "1".parse().unwrap());
+        assert!(!is_foreign(&headers), "NoKV's client behind a proxy");
     }
 }

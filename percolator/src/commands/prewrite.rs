@@ -27,7 +27,7 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 /// Locks keys for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prewrite {
-    /// Mutations, in the client's order: where a key comes twice, the later one wins, unless it only locks.
+    /// Mutations, in the client's order: where a key comes twice, the later one wins, or the only write.
     pub mutations: Vec<Mutation>,
     /// The user key that decides the transaction.
     pub primary: Bytes,
@@ -279,9 +279,9 @@ impl Prewrite {
 
     fn last_of_each_key(&self) -> Vec<&Mutation> {
         let mut mutations: Vec<&Mutation> = self.mutations.iter().rev().collect();
-        // Stable, so that of one key's mutations the last of the request comes first, and stays. A lock replaces no
-        // other mutation: a write locks the key as well.
-        mutations.sort_by_key(|mutation| (&mutation.key, mutation.op == MutationOp::Lock));
+        // Stable, so that of one key's mutations the last of the request comes first, and stays. Only a write
+        // replaces a write.
+        mutations.sort_by_key(|it| (&it.key, matches!(it.op, MutationOp::Lock | MutationOp::CheckNotExists)));
         mutations.dedup_by(|later, first| later.key == first.key);
         mutations
     }

@@ -164,7 +164,7 @@ impl Model {
 
     pub fn prewrite(&mut self, claim: &Claim) -> PrewriteReply {
         let (locks, others): (Vec<&Wish>, Vec<&Wish>) =
-            claim.wishes.iter().partition(|wish| wish.op == MutationOp::Lock);
+            claim.wishes.iter().partition(|wish| matches!(wish.op, MutationOp::Lock | MutationOp::CheckNotExists));
         let last: BTreeMap<UserKey, &Wish> = locks.into_iter().chain(others).map(|wish| (wish.key, wish)).collect();
         let checked: Vec<(&Wish, Reply<bool>)> =
             last.into_values().map(|wish| (wish, self.check(claim, wish))).collect();

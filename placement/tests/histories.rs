@@ -106,6 +106,23 @@ fn a_position_is_accepted_exactly_if_its_commits_are_there() {
 }
 
 #[test]
+fn a_recovery_and_old_disks_void_the_progress_of_a_restore() {
+    for is_rewound in [false, true] {
+        let mut cluster = Cluster::new(Version::CURRENT);
+        let job = RestoreJob { id: 5, phase: Phase::Writing.into(), plan: 1, ..Default::default() };
+        let change = RestoreChange::Job(Box::new([RestoreJob::default(), job]));
+        cluster.state.change_restore(change, &mut cluster.disk).unwrap();
+        if is_rewound {
+            cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
+        } else {
+            cluster.recover();
+        }
+        cluster.elect(9);
+        assert_eq!(cluster.state.restore().plan, State::RESTORE_PROGRESS_LOST, "rewound: {is_rewound}");
+    }
+}
+
+#[test]
 fn a_full_lineage_forgets_no_loss() {
     let mut cluster = Cluster::new(Version::CURRENT);
     let timestamp = cluster.commit(1).0.timestamp;

@@ -123,6 +123,9 @@ impl State {
 
     /// Begins a history that has the commits up to `branch_ts`.
     pub(super) fn begin_history(&mut self, cause: Cause, branch_ts: u64, batch: &mut WriteBatch) {
+        if cause == Cause::Recovery {
+            self.doubt_restore(batch);
+        }
         if self.cluster_version().enables(Feature::Histories) {
             self.push_history(self.next_history(cause, branch_ts), batch);
         }

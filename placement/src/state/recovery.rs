@@ -98,7 +98,6 @@ impl State {
                 self.check_fence(&fence)?;
                 if fence.number != self.recovery_number() {
                     self.begin_history(Cause::Recovery, 0, batch);
-                    self.doubt_restore(batch);
                 }
                 self.recover_replication(batch);
                 self.forget_offers(&[], batch);

@@ -25,6 +25,7 @@
 //! | `connections/` | the limit on accepted connections, for all ports of a process (feature `connect`) |
 //! | `tls/` | certificates, and the connections that they protect (feature `connect`) |
 //! | `unary.rs` | a channel for unary gRPC calls, directly on HTTP/2 (feature `connect`) |
+//! | `unsent.rs` | the limit on what waits in the socket of such a channel, at both ends (feature `connect`) |
 //! | `network.rs` | the interface: [`Network`], [`Inbox`], [`Poller`], [`SendRefused`] |
 //! | `snapshot.rs` | snapshots: [`SnapshotSource`], [`SnapshotSink`], [`SnapshotReport`] |
 //! | `memory.rs` | [`memory::MemoryNetwork`]: stores, partitions, clogs, crashes |
@@ -98,6 +99,8 @@ pub mod test_waits;
 pub mod tls;
 #[cfg(feature = "connect")]
 pub mod unary;
+#[cfg(feature = "connect")]
+mod unsent;
 
 pub use address::{PeerId, RegionId, StoreId};
 pub use address_book::{AddressBook, BadAddress};

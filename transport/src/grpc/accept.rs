@@ -21,6 +21,7 @@ use super::receive::RaftTransportService;
 use super::wire::{PREFACE, refuse};
 use crate::connections::{ACCEPT_PAUSE, Gate, Slot};
 use crate::tls::{self, Stream, Tls, TlsMode};
+use crate::unsent::limit_unsent;
 
 /// Name of this port where connections are counted.
 const PORT: &str = "grpc";
@@ -101,6 +102,7 @@ impl RaftTransportService {
             drop(others);
             return self.receive_from(stream).await;
         }
+        limit_unsent(stream.tcp());
         // Nobody waits for it any more.
         let _ = others.send(Ok(stream)).await;
     }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io;
 
+use futures_util::TryFutureExt as _;
 use rustls::pki_types::ServerName;
 use rustls::{Error, InvalidMessage};
 use tokio::net::TcpStream;
@@ -13,6 +14,7 @@ use tokio_rustls::TlsConnector;
 use super::handshake_threads;
 use super::identity::{HANDSHAKE_MAX, Tls};
 use super::stream::Stream;
+use crate::unsent::limit_unsent;
 
 /// What is spoken behind TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,13 @@ pub async fn dial<F>(
 where
     F: Future<Output = io::Result<TcpStream>>,
 {
+    let connect = move || {
+        connect().inspect_ok(move |socket| {
+            if protocol == Protocol::Http2 {
+                limit_unsent(socket)
+            }
+        })
+    };
     let Some(tls) = tls else { return Ok(Stream::plain(connect().await?)) };
     if !tls.is_known_as_plain(address) {
         match tls.shake_hands(connect().await?, address, protocol).await {

@@ -26,4 +26,6 @@ mod moving;
 mod recorder;
 #[cfg(feature = "grpc")]
 mod resumed;
+#[cfg(feature = "grpc")]
+mod slow_links;
 mod snapshots;

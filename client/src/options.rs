@@ -54,7 +54,7 @@ pub struct Options {
     /// default, the commit of a [`crate::Transaction`] gets [`Options::request_timeout_per_mib`] more for each MiB.
     /// Exactly 10 s is taken for the default; [`crate::Client::with_deadline`] sets a deadline that is never extended.
     pub deadline: Duration,
-    /// Timeout of a request's first attempt. It doubles after each timeout, up to four times, so that a slow cluster
+    /// Timeout of a request's first attempt. It doubles after each timeout, up to the deadline, so that a slow cluster
     /// gets time to respond instead of more requests. Default 1.5 s.
     pub request_timeout: Duration,
     /// Added to the timeout for each MiB of the request, which must reach the disks of a quorum. A client that times

@@ -117,9 +117,10 @@ impl Budget {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Timeout of the next request: twice as long after each timeout, four times at most.
+    /// Timeout of the next request: twice as long after each timeout. Only the deadline limits it, or a large response
+    /// would never cross a slow link.
     pub(crate) fn request_timeout(&self, first: Duration) -> Duration {
-        first.saturating_mul(1 << self.timeouts.min(2)).min(self.remaining())
+        first.saturating_mul(1 << self.timeouts.min(16)).min(self.remaining())
     }
 
     /// Records that a request timed out.
@@ -272,13 +273,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_waits_longer_after_time_outs_but_not_past_the_deadline() {
-        let mut budget = Budget::new("test", Duration::from_secs(5), &Shared::new(7, None));
+        let mut budget = Budget::new("test", Duration::from_secs(10), &Shared::new(7, None));
         assert_eq!(budget.request_timeout(Duration::from_secs(1)).as_secs(), 1);
         budget.timed_out();
         assert_eq!(budget.request_timeout(Duration::from_secs(1)).as_secs(), 2);
         budget.timed_out();
         budget.timed_out();
-        assert_eq!(budget.request_timeout(Duration::from_secs(1)).as_secs(), 4);
-        assert_eq!(budget.request_timeout(Duration::from_secs(2)).as_secs(), 5);
+        assert_eq!(budget.request_timeout(Duration::from_secs(1)).as_secs(), 8);
+        assert_eq!(budget.request_timeout(Duration::from_secs(2)).as_secs(), 10);
     }
 }

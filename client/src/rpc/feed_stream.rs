@@ -3,18 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::BodyExt as _;
 use nokv_proto::nokvpb::change_feed_client::ChangeFeedClient;
 use nokv_proto::nokvpb::store_feed_client::StoreFeedClient;
-use nokv_proto::nokvpb::{FollowRequest, SubscribeRequest};
-use nokv_transport::Recipient;
+use nokv_proto::nokvpb::{FollowRequest, FollowResponse, SubscribeRequest};
 use nokv_transport::buffered::connect_lazy;
 use nokv_transport::tls::Tls;
 use nokv_transport::unary::UnaryChannel;
+use nokv_transport::{Channel, Recipient};
 use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::codegen::{BoxFuture, Service};
 use tonic::{Code, Status};
 
 use super::grpc::{GrpcOptions, classify};
@@ -24,6 +31,8 @@ use super::{FeedStream, FollowRequests, FollowStream, RpcError};
 const STREAMS_MAX: usize = 1_024;
 /// The largest response: one value, and the events before it.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// As often as a store responds when it has nothing to send.
+const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(1);
 
 /// One stream for all `requests`.
 pub(super) fn follow(
@@ -37,14 +46,58 @@ pub(super) fn follow(
     let requests = Requests(requests);
     let opened = stream::once(async move {
         let channel = connect_lazy(&endpoint?, connect_timeout, tls.as_ref()).to(recipient);
+        let has_arrived = Arc::<AtomicBool>::default();
+        let channel = Watched { channel, has_arrived: has_arrived.clone() };
         let mut client = StoreFeedClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = client.follow(requests).await.map_err(|status| classify(&status))?.into_inner();
-        Ok::<_, RpcError>(responses.map_err(move |status| {
+        let responses = responses.map_err(move |status| {
             let _open = &client;
             classify(&status)
-        }))
+        });
+        Ok::<_, RpcError>(with_signs_of_life(responses.boxed(), has_arrived))
     });
     opened.try_flatten().boxed()
+}
+
+/// Adds empty responses while a large one arrives, so that the store is not taken for silent.
+fn with_signs_of_life(responses: FollowStream, has_arrived: Arc<AtomicBool>) -> FollowStream {
+    let next = |(mut responses, has_arrived): (FollowStream, Arc<AtomicBool>)| async move {
+        let response = loop {
+            let next = timeout(SIGN_OF_LIFE_EVERY, responses.next()).await;
+            match (next, has_arrived.swap(false, Ordering::Relaxed)) {
+                (Ok(response), _) => break response?,
+                (Err(_), true) => break Ok(FollowResponse::default()),
+                (Err(_), false) => {}
+            }
+        };
+        Some((response, (responses, has_arrived)))
+    };
+    stream::unfold((responses, has_arrived), next).boxed()
+}
+
+/// A channel that notes the arrival of each part of a response.
+struct Watched {
+    channel: Channel,
+    has_arrived: Arc<AtomicBool>,
+}
+
+impl Service<Request<Body>> for Watched {
+    type Response = Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = BoxFuture<Self::Response, Self::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.channel.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (response, has_arrived) = (self.channel.call(request), self.has_arrived.clone());
+        let note = move |frame| {
+            has_arrived.store(true, Ordering::Relaxed);
+            frame
+        };
+        Box::pin(async move { Ok(response.await?.map(|body| Body::new(body.map_frame(note)))) })
+    }
 }
 
 /// Hides the lifetime of the trait object, with which the compiler cannot prove that the call is `Send`.

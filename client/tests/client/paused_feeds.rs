@@ -1,17 +1,21 @@
-//! A change feed whose consumer pauses before a subscription has had its first response.
-//! The clock is paused.
+//! Pauses in a change feed that are not a store's silence: a consumer that waits before a subscription has had its
+//! first response, and a response that needs long on its link.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use nokv_client::{
-    ChangeEvent, Changes, Client, FollowRequests, FollowStream, Options, Reply, Rpc, ScanRange, StaticDirectory,
-    Timestamp,
+    ChangeEvent, Changes, Client, FollowRequests, FollowStream, GrpcRpc, Options, Reply, Rpc, ScanRange,
+    StaticDirectory, Timestamp,
 };
 use nokv_proto::nokvpb::{FollowResponse, FollowUpdate, SubscribeResponse};
 use nokv_proto::{kvrpcpb, tinykvpb};
-use tokio::time::{Instant, sleep};
+use prost::Message as _;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::codegen::http::Response;
 
 use crate::cluster::Cluster;
 
@@ -68,4 +72,25 @@ async fn the_deadline_counts_silent_stores_but_not_a_pause_of_the_consumer() {
     assert!(changes.next().now_or_never().is_none());
     sleep(OUTAGE).await;
     assert!(matches!(changes.next().await.unwrap(), ChangeEvent::Resolved(Timestamp(2))));
+}
+
+#[tokio::test]
+async fn a_response_that_is_still_arriving_is_a_sign_of_life() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let mut responses = GrpcRpc::default().follow(&address, stream::pending().boxed());
+    let whole = FollowResponse { updates: vec![FollowUpdate { id: 7, ..Default::default() }] };
+    let encoded = Bytes::from(whole.encode_to_vec());
+    let begin = async {
+        let mut connection = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        let (request, mut respond) = connection.accept().await.unwrap().unwrap();
+        tokio::spawn(async move { (connection.accept().await, request) });
+        let mut body = respond.send_response(Response::new(()), false).unwrap();
+        body.send_data(vec![0, 0, 0, 0, u8::try_from(encoded.len()).unwrap()].into(), false).unwrap();
+        body
+    };
+    let (mut body, first) = tokio::join!(begin, timeout(OUTAGE, responses.next()));
+    assert_eq!(first.unwrap().unwrap().unwrap(), FollowResponse::default());
+    body.send_data(encoded, false).unwrap();
+    assert_eq!(responses.next().await.unwrap().unwrap(), whole);
 }

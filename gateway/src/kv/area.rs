@@ -187,7 +187,7 @@ impl Area {
 }
 
 /// The present record of a bucket, unless it was deleted.
-async fn read_again(client: &Client, known: &Bucket) -> Result<Bucket> {
+pub(super) async fn read_again(client: &Client, known: &Bucket) -> Result<Bucket> {
     let bucket = read_record(&client.pinned(&known.pin), &known.name).await?;
     bucket.filter(|bucket| bucket.layout.space == known.layout.space).ok_or(KvError::BucketDeleted)
 }

@@ -54,9 +54,7 @@ impl Bucket {
         self.indexes.iter().filter(move |index| match index.state {
             IndexState::Ready => true,
             IndexState::Filling => now.physical_ms() >= self.since_ms(index) + WAITS.maintained_after_ms(),
-            // Other gateways answer queries from it until they notice.
-            IndexState::Dropped => now.physical_ms() < self.since_ms(index) + WAITS.remembered_ms(),
-            IndexState::Refused => false,
+            IndexState::Refused | IndexState::Dropped => false,
         })
     }
 }
@@ -80,7 +78,6 @@ mod tests {
         };
         let maintained = |bucket: &Bucket, ms| bucket.maintained(Timestamp::compose(ms, 0)).count();
         assert_eq!((maintained(&bucket, 16_999), maintained(&bucket, 17_000)), (1, 2));
-        assert_eq!((maintained(&bucket, 8_999), maintained(&bucket, 9_000)), (2, 1));
         let earlier = Bucket { indexes: vec![index(IndexState::Filling, 500)], ..bucket };
         assert_eq!((maintained(&earlier, 16_499), maintained(&earlier, 16_500)), (0, 1));
     }

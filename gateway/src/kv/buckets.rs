@@ -7,6 +7,7 @@ use std::fmt;
 use std::mem::take;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use nokv_client::{Client, HistoryPin, ScanRange, Timestamp, Transaction, Versioned};
 use nokv_spaces::{AccountId, Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, parts_of};
 use parking_lot::Mutex;
@@ -81,6 +82,15 @@ impl BucketName {
             }
         }
         Ok(None)
+    }
+
+    /// The key of the record by which this name leads to `space`.
+    pub(super) fn record_key(&self, space: Space) -> Bytes {
+        if space.account == AccountId::NONE {
+            earlier_buckets(&self.account).key(&self.bucket)
+        } else {
+            Directory::of(space.account, Kind::Space).key(&self.bucket)
+        }
     }
 
     /// Writes its record.

@@ -8,13 +8,14 @@ use nokv_client::{Client, ScanRange, ShownKey, Timestamp};
 use nokv_spaces::{Index, IndexState, IndexedValue};
 use serde_json::Value;
 
-use super::area::{Area, common};
+use super::area::{Area, common, read_again};
 use super::bucket::Bucket;
 use super::error::{KvError, Result};
 use super::indexes::{Place, places, scalar};
 use super::long_numbers::{ADVICE, Exact, is_long, surroundings};
 use super::range::{Listing, PAGE_BYTES, Page, behind};
 use super::read::get_many;
+use crate::waits::WAITS;
 
 /// Entries that are read at once: few at first, since each value may have megabytes, and twice as many while the values
 /// are small.
@@ -95,7 +96,7 @@ pub(crate) async fn find(
                     if tie.as_ref() == Some(&value) {
                         continue;
                     }
-                    return confirm(client, &area, index, at).await.map(|()| page);
+                    return confirm(client, bucket, index, at).await.map(|()| page);
                 }
                 tie = (is_range && is_long(&value) && compared.as_ref() != Some(&value)).then_some(value);
                 let value = (!listing.keys_only).then_some(entry.value);
@@ -107,16 +108,27 @@ pub(crate) async fn find(
             }
         }
     }
-    confirm(client, &area, index, at).await.map(|()| page)
+    confirm(client, bucket, index, at).await.map(|()| page)
 }
 
-/// Fails if a query has outlasted the bucket's record, and the bucket or the index is gone.
-async fn confirm(client: &Client, area: &Area, index: &Index, at: Timestamp) -> Result<()> {
-    area.confirm_absence(client).await?;
-    match Box::pin(area.current(client)).await? {
-        Area::Bucket(bucket) => usable(&bucket, &index.name, at).map(drop),
-        Area::Plain => Ok(()),
+/// Fails if the index may have lacked entries that a query has just read it for. Writers stop maintaining it as soon as
+/// they learn that it was dropped, and its entries are deleted once no gateway trusts an earlier record.
+async fn confirm(client: &Client, bucket: &Bucket, index: &Index, at: Timestamp) -> Result<()> {
+    let is_trusted = !client.is_standby() && bucket.read_at.elapsed() < WAITS.trusted;
+    if is_trusted && !has_changed(client, bucket, at).await? {
+        return Ok(());
     }
+    let current = Box::pin(read_again(client, bucket)).await?;
+    usable(&current, &index.name, at).map(drop)
+}
+
+/// True if the bucket's record at `at` is a later one than the one that is known.
+async fn has_changed(client: &Client, bucket: &Bucket, at: Timestamp) -> Result<bool> {
+    if at <= bucket.version {
+        return Ok(false);
+    }
+    let record = client.get_with_version_at(bucket.name.record_key(bucket.layout.space), at).await?;
+    Ok(record.is_none_or(|record| record.version != bucket.version))
 }
 
 /// The ranges of the entries that earlier pages have not read, in the order of the listing.

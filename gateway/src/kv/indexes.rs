@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use nokv_client::{Client, ShownKey, Timestamp, Transaction};
 use nokv_percolator::failpoint;
-use nokv_spaces::{Index, IndexState, IndexedValue};
+use nokv_spaces::{Index, IndexedValue};
 use serde_json::Value;
 
 use super::area::Area;
@@ -65,10 +65,9 @@ fn begins_like_json(value: &[u8], path: &str) -> bool {
     }
 }
 
-/// Refuses a value that `index` cannot take. A dropped index refuses nothing.
-fn check(place: &Place, Index { name, path, state, .. }: &Index, key: &Bytes) -> Result<()> {
+/// Refuses a value that `index` cannot take.
+fn check(place: &Place, Index { name, path, .. }: &Index, key: &Bytes) -> Result<()> {
     Err(KvError::Invalid(match place {
-        _ if *state == IndexState::Dropped => return Ok(()),
         Place::None | Place::At(_) => return Ok(()),
         Place::TooLong => {
             format!("the string at {path:?} is too long for the index {name:?}: the limit is {TEXT_BYTES_MAX} bytes")
@@ -78,10 +77,6 @@ fn check(place: &Place, Index { name, path, state, .. }: &Index, key: &Bytes) ->
             ShownKey::new(key)
         ),
     }))
-}
-
-fn refuses_duplicates(index: &Index) -> bool {
-    index.is_unique && index.state != IndexState::Dropped
 }
 
 fn place(value: &Value) -> Place {
@@ -169,7 +164,7 @@ pub(super) async fn maintain(
             None => None,
         };
         let claim = || claimed.insert(entry.clone(), document_of(&key)).flatten();
-        if let Some(rival) = refuses_duplicates(index).then(|| rival.or_else(claim)).flatten() {
+        if let Some(rival) = index.is_unique.then(|| rival.or_else(claim)).flatten() {
             return Err(taken(index, &value, [rival, document_of(&key).unwrap_or_default()], key));
         }
         transaction.put(entry, to)?;
@@ -231,6 +226,8 @@ pub(super) async fn document_with(
 
 #[cfg(test)]
 mod tests {
+    use nokv_spaces::IndexState;
+
     use super::*;
 
     #[test]

@@ -151,19 +151,17 @@ fn an_index_that_comes_later_misses_nothing_that_was_written_meanwhile() {
 }
 
 #[test]
-fn a_gateway_that_still_uses_a_dropped_index_misses_no_write() {
+fn no_gateway_answers_from_a_dropped_index() {
     let served = Served::start(2);
     with_indexes(&served, &json!([{"name": "email", "path": "/email", "unique": true}]));
-    assert_eq!(put(&served, 1, "ann", &json!({"email": "a"})), 204);
-    assert_eq!(with_indexes(&served, &json!([{"name": "email", "path": "/email"}])), 204);
-    assert_eq!(put(&served, 0, "bob", &json!({"email": "b"})), 204);
-    let found = served.gateways[1].ask("GET", &format!("{USERS}/kv?index=email&equals=b"), &[], "");
-    assert!(found.status == 503 || found.json()["items"][0]["key"] == "bob", "{found:?}");
+    let query = || served.gateways[1].ask("GET", &format!("{USERS}/kv?index=email&equals=a"), &[], "");
+    assert_eq!(put(&served, 0, "ann", &json!({"email": "a"})), 204);
+    assert_eq!(query().json()["items"][0]["key"], "ann");
 
-    // It refuses nothing any more.
-    with_indexes(&served, &json!([]));
+    assert_eq!(with_indexes(&served, &json!([])), 204);
     assert_eq!(put(&served, 0, "twin", &json!({"email": "a"})), 204);
-    assert_eq!(put(&served, 0, "long", &json!({"email": "x".repeat(2_000)})), 204);
+    let found = query();
+    assert_eq!(found.status, 400, "{found:?}");
 }
 
 #[test]

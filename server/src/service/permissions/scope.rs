@@ -8,7 +8,7 @@ use nokv_access::{Action, KeySpace, Right};
 use tonic::codegen::http::Extensions;
 use tonic::{Request, Status};
 
-use super::foreign_client::{is_client_rust, is_foreign};
+use super::foreign_client::ClientKind;
 use super::looked_at::LookedAt;
 use super::principal::{Known, Principal};
 use super::requests::check_range;
@@ -34,9 +34,7 @@ pub(in crate::service) const NOT_ADMITTED: &str = "permission denied: the reques
 #[derive(Clone, Debug)]
 pub struct RequestScope {
     sender: Sender,
-    /// Whether the client knows nothing of spaces.
-    is_foreign: bool,
-    is_client_rust: bool,
+    client: ClientKind,
 }
 
 #[derive(Clone, Debug)]
@@ -60,12 +58,12 @@ impl RequestScope {
     }
 
     const fn sent_by(sender: Sender) -> Self {
-        Self { sender, is_foreign: false, is_client_rust: false }
+        Self { sender, client: ClientKind::Own }
     }
 
     /// The same for a protocol that NoKV's Rust client does not use.
     pub(in crate::service) fn of_foreign_client(self) -> Self {
-        Self { is_foreign: true, ..self }
+        Self { client: self.client.max(ClientKind::Foreign), ..self }
     }
 
     /// The scope that a request was given when [`GrpcServer`](crate::service::GrpcServer) admitted it.
@@ -74,8 +72,7 @@ impl RequestScope {
     /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
-        let headers = request.metadata();
-        Ok(Self { is_foreign: is_foreign(headers), is_client_rust: is_client_rust(headers), ..scope })
+        Ok(Self { client: ClientKind::of(request.metadata()), ..scope })
     }
 
     fn attached_to(extensions: &Extensions) -> Option<Self> {
@@ -165,11 +162,11 @@ impl Caller for RequestScope {
     }
 
     fn is_foreign(&self) -> bool {
-        self.is_foreign
+        self.client != ClientKind::Own
     }
 
     fn is_client_rust(&self) -> bool {
-        self.is_client_rust
+        self.client == ClientKind::ClientRust
     }
 }
 

@@ -1,6 +1,8 @@
 //! The keys of spaces and gateways do not exist for the clients of TiKV and TinyKV, which know nothing of them: their
 //! scans and range deletions pass over them, and their writes are refused.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use nokv_engine::Engine;
 use nokv_percolator::{Key, Pair, Reply, Timestamp};
@@ -10,14 +12,18 @@ use nokv_spaces::{IN_USE_END, RESERVED};
 use super::read::clip;
 use super::{Authorized, DoomedRange, ExecuteError, RangeKind, RegionScan};
 
+/// The first of NoKV's own keys and the first key behind them, encoded.
+static OWN_KEYS: LazyLock<[Bytes; 2]> =
+    LazyLock::new(|| [RESERVED, IN_USE_END].map(|key| Key::encode(key).into_encoded()));
+
 /// What a range of encoded keys has before NoKV's own keys, and behind them. An empty upper bound is none.
 pub(super) fn around_own_keys(lower: &Bytes, upper: &Bytes) -> Vec<(Bytes, Bytes)> {
-    let (start, end) = (Key::encode(RESERVED).into_encoded(), Key::encode(IN_USE_END).into_encoded());
-    if *lower >= end || (!upper.is_empty() && *upper <= start) {
+    let [start, end] = &*OWN_KEYS;
+    if lower >= end || (!upper.is_empty() && upper <= start) {
         return vec![(lower.clone(), upper.clone())];
     }
-    let before = (*lower < start).then(|| (lower.clone(), start));
-    let behind = (upper.is_empty() || *upper > end).then(|| (end, upper.clone()));
+    let before = (lower < start).then(|| (lower.clone(), start.clone()));
+    let behind = (upper.is_empty() || upper > end).then(|| (end.clone(), upper.clone()));
     before.into_iter().chain(behind).collect()
 }
 

@@ -2,7 +2,7 @@
 //! The Python binding asks with `KvCleanup`; `gc` and `cleanup_locks` ask as of the end of time.
 
 use bytes::Bytes;
-use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, CleanupRequest, Context, Mutation, PrewriteRequest};
+use nokv_proto::kvrpcpb::{CheckTxnStatusRequest, CleanupRequest, Context, Mutation, Op, PrewriteRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
@@ -97,5 +97,33 @@ async fn the_store_decides_an_expired_async_commit() {
                 assert_eq!(program.status(&keys[0], start_version, u64::MAX).await, (0, commit_ts), "{keys:?}");
             }
         }
+    }
+}
+
+/// The client would name the checked key as its primary or a secondary, and that key gets no lock.
+#[tokio::test]
+async fn an_async_commit_with_a_check_for_absence_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let program = Program::start(&dir).await;
+    let mutation = |op: Op, key: &'static str| Mutation { op: op.into(), key: key.into(), ..Default::default() };
+    for try_one_pc in [false, true] {
+        let request = PrewriteRequest {
+            context: Some(context()),
+            mutations: vec![mutation(Op::Put, "kept"), mutation(Op::CheckNotExists, "temporary")],
+            primary_lock: "kept".into(),
+            secondaries: vec!["temporary".into()],
+            start_version: program.now().await,
+            lock_ttl: TTL_MS,
+            use_async_commit: true,
+            try_one_pc,
+            ..Default::default()
+        };
+        let answered = until_async("the store answers", async || {
+            let response = program.store.clone().kv_prewrite(request.clone()).await.unwrap().into_inner();
+            response.region_error.map_or(Ok(response.errors), |error| Err(error.message))
+        });
+        let errors = answered.await;
+        let refusals: Vec<_> = errors.iter().map(|error| error.abort.contains("async commit")).collect();
+        assert_eq!(refusals, if try_one_pc { Vec::new() } else { vec![true] }, "{errors:?}");
     }
 }

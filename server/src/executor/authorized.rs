@@ -80,6 +80,11 @@ impl<E: Engine> Authorized<'_, E> {
     pub(crate) fn waiting(self, standby_wait: Option<StandbyWait>) -> Self {
         Self { standby_wait, ..self }
     }
+
+    /// See [`Caller::is_client_rust`].
+    pub(crate) fn serves_client_rust(&self) -> bool {
+        self.caller.is_client_rust()
+    }
 }
 
 impl<E: Engine> Deref for Authorized<'_, E> {

@@ -64,7 +64,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     fn decides_for_caller(&self, lock: &LockInfo, now: Timestamp) -> bool {
-        self.caller.is_client_rust()
+        self.serves_client_rust()
             && lock.use_async_commit
             && lock.key == lock.primary
             && lock.start_ts.ttl_over(lock.ttl_ms, now)

@@ -51,6 +51,14 @@ pub(crate) async fn prewrite<E: Engine>(
         let text = format!("mutations[{at}].key begins with the bytes ff 4e 4b, which are reserved; use another key");
         return Err(Status::invalid_argument(text));
     }
+    // client-rust expects a lock on a checked key too, so its commit would be acknowledged and then rolled back.
+    let is_check = |mutation: &kvrpcpb::Mutation| mutation.op() == Op::CheckNotExists;
+    if is_async && !one_phase && executor.serves_client_rust() && request.mutations.iter().any(is_check) {
+        let text = "tikv-client cannot use async commit in a transaction that inserts a key and deletes it again; \
+                    use put instead of insert, or a pessimistic transaction";
+        let refusal = kvrpcpb::KeyError { abort: errors::tag(ErrorCode::Refused, text), ..Default::default() };
+        return Ok(PrewriteResponse { errors: vec![refusal], ..Default::default() });
+    }
     let (context, command) = prewrite_command(request)?;
     if !executor.is_in_history(context.region_id, history).await {
         return Ok(other_history());

@@ -115,9 +115,9 @@ impl Client {
         } else {
             CommitTs::AtLeast { asked: commit_ts, read_tag: self.inner.read_tags.before(commit_ts) }
         };
-        let locked = LockedBefore::default();
+        let (locked, reads, is_blind, may_be_repeated) = (LockedBefore::default(), None, false, true);
         let transaction =
-            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads: None, is_blind: false };
+            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind, may_be_repeated };
         self.run_protocol(transaction, self.budget("commit")).await
     }
 

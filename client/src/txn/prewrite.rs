@@ -17,7 +17,8 @@ use super::two_phase::{CommitTs, TwoPhase};
 use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::Budget;
-use crate::routing::spread::{Batch, OnError, Step};
+use crate::routing::region_cache::contains;
+use crate::routing::spread::{Batch, Located as _, OnError, Step};
 
 /// Result of phase one, with the keys that it may have left locked.
 pub(crate) struct Prewritten {
@@ -89,12 +90,33 @@ impl Client {
     ) -> Prewritten {
         let answers = Mutex::new(Answers::default());
         let send = |batch| self.prewrite_batch(transaction, own, batch, &answers);
-        let outcome = self.spread(transaction.mutations.clone(), budget, OnError::Stop, send).await;
+        let outcome = match self.prewrite_stages(transaction, budget).await {
+            Ok((first, others)) => match self.spread(first, budget, OnError::Stop, send).await {
+                Ok(()) if !others.is_empty() => self.spread(others, budget, OnError::Stop, send).await,
+                outcome => outcome,
+            },
+            Err(error) => Err(error),
+        };
         let answers = answers.into_inner();
         let decided = outcome.as_ref().ok().and_then(|()| answers.decided());
         let Answers { touched: keys, could_decide, bound, is_bound_unknown, .. } = answers;
         let bound = if is_bound_unknown { Timestamp::ZERO } else { bound };
         Prewritten { outcome, keys, decided, could_decide, bound }
+    }
+
+    /// The mutations that are sent at once, and those that follow if these succeed. `mutate` begins with the region of
+    /// its primary: if a program has committed other values with this start timestamp, further locks would commit too.
+    async fn prewrite_stages(
+        &self,
+        transaction: &TwoPhase,
+        budget: &Budget,
+    ) -> Result<(Vec<LocatedMutation>, Vec<LocatedMutation>)> {
+        if matches!(transaction.commit_ts, CommitTs::Drawn { .. }) {
+            return Ok((transaction.mutations.clone(), Vec::new()));
+        }
+        let mut budget = budget.clone();
+        let route = self.inner.router.locate(transaction.primary.encoded(), &mut budget).await?;
+        Ok(transaction.mutations.iter().cloned().partition(|item| contains(&route.region, item.encoded())))
     }
 
     async fn prewrite_batch(

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use nokv_percolator::Timestamp;
 use nokv_proto::kvrpcpb;
 
+use super::known_outcomes::TxnOutcome;
 use super::mutation::LocatedKey;
 use super::two_phase::TwoPhase;
 use crate::client::Client;
@@ -18,7 +18,7 @@ impl Client {
     ///
     /// Best effort, if the stores can be reached: remaining locks are resolved by others once they have expired.
     pub(crate) async fn clean_up(&self, transaction: &TwoPhase, keys: BTreeSet<Bytes>) {
-        self.roll_back(transaction.start_ts, [BTreeSet::new(), keys]).await;
+        self.roll_back(transaction, [BTreeSet::new(), keys]).await;
     }
 
     /// The same once the commit of the primary was sent, though every response was a refusal: a copy of the request may
@@ -26,16 +26,24 @@ impl Client {
     /// meanwhile, the next client that meets them resolves them.
     pub(crate) async fn clean_up_from_primary(&self, transaction: &TwoPhase, mut keys: BTreeSet<Bytes>) {
         let primary = keys.take(&transaction.primary.user);
-        self.roll_back(transaction.start_ts, [primary.into_iter().collect(), keys]).await;
+        self.roll_back(transaction, [primary.into_iter().collect(), keys]).await;
     }
 
-    /// Rolls back the `first` keys, and if that succeeds, the `others`.
-    async fn roll_back(&self, start_ts: Timestamp, [first, others]: [BTreeSet<Bytes>; 2]) {
+    /// Rolls back the `first` keys, and if that succeeds, the `others`. Locks that may be those of an earlier call
+    /// stay unless the primary is rolled back.
+    async fn roll_back(&self, transaction: &TwoPhase, [first, others]: [BTreeSet<Bytes>; 2]) {
         if first.is_empty() && others.is_empty() {
             return;
         }
-        let client = self.clone();
+        let (client, start_ts) = (self.clone(), transaction.start_ts);
+        let deciding = transaction.may_be_repeated.then(|| transaction.primary.user.clone());
         let work = async move {
+            if let Some(primary) = deciding {
+                let mut budget = client.budget("clean-up");
+                if client.decide(start_ts, &primary, &mut budget).boxed().await? != TxnOutcome::RolledBack {
+                    return Ok(());
+                }
+            }
             let request =
                 |keys| kvrpcpb::BatchRollbackRequest { start_version: start_ts.0, keys, ..Default::default() };
             let send = |batch| client.end_batch(start_ts, batch, request, |answer| answer.error);

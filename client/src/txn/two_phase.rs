@@ -51,6 +51,8 @@ pub(crate) struct TwoPhase {
     pub(crate) reads: Option<Arc<ReadSet>>,
     /// True if nothing was read at `start_ts`: commits since then need not conflict with it.
     pub(crate) is_blind: bool,
+    /// True if the caller has brought `start_ts`: an earlier call may have locked keys with it, and committed.
+    pub(crate) may_be_repeated: bool,
 }
 
 /// Pessimistic locks that a transaction holds when it commits. None, for others.
@@ -77,18 +79,31 @@ pub(crate) struct Begun {
     pub(crate) reads: Option<Arc<ReadSet>>,
     /// See [`TwoPhase::is_blind`].
     pub(crate) is_blind: bool,
+    /// See [`TwoPhase::may_be_repeated`].
+    pub(crate) may_be_repeated: bool,
 }
 
 impl Begun {
     pub(crate) fn at(start_ts: Timestamp) -> Self {
         let locked = LockedBefore::default();
-        Begun { start_ts, elapsed: Duration::ZERO, floor: None, locked, reads: None, is_blind: false }
+        Begun {
+            start_ts,
+            elapsed: Duration::ZERO,
+            floor: None,
+            locked,
+            reads: None,
+            is_blind: false,
+            may_be_repeated: false,
+        }
     }
 }
 
 impl Client {
     /// Commits `mutations` at `start_ts`, and returns the commit timestamp, which is allocated after every prewrite has
     /// succeeded. Of several puts and deletions of a key, the last one wins; `primary` must be one of the keys.
+    ///
+    /// A start timestamp must not be used for other mutations. If a call is repeated, its error says nothing about the
+    /// earlier call.
     ///
     /// # Errors
     /// [`Error::Aborted`] and [`Error::Unavailable`]: certainly not committed; [`Error::Undetermined`]: read to find
@@ -100,7 +115,8 @@ impl Client {
         start_ts: Timestamp,
     ) -> Result<Timestamp> {
         let budget = self.budget("commit");
-        self.commit_mutations(primary.as_ref(), mutations, Begun::at(start_ts), budget).await
+        let begun = Begun { may_be_repeated: true, ..Begun::at(start_ts) };
+        self.commit_mutations(primary.as_ref(), mutations, begun, budget).await
     }
 
     /// As [`Client::two_phase_commit`], for a transaction that has `begun` before.
@@ -111,7 +127,7 @@ impl Client {
         begun: Begun,
         budget: Budget,
     ) -> Result<Timestamp> {
-        let Begun { start_ts, elapsed, floor, locked, reads, is_blind } = begun;
+        let Begun { start_ts, elapsed, floor, locked, reads, is_blind, may_be_repeated } = begun;
         if start_ts.is_zero() {
             return Err(InvalidInput::Timestamps { start_ts, commit_ts: start_ts }.into());
         }
@@ -121,7 +137,8 @@ impl Client {
             confirmations.prepare(start_ts.later(u64::try_from(elapsed.as_millis()).unwrap_or(0)));
         }
         let commit_ts = CommitTs::Drawn { floor };
-        let transaction = TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind };
+        let transaction =
+            TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind, may_be_repeated };
         self.run_protocol(transaction, budget).await
     }
 

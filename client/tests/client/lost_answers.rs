@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nokv_client::{AbortReason, Client, Error, Options, Timestamp, Transaction};
+use nokv_client::{AbortReason, Client, Error, Mutation, Options, Timestamp, Transaction};
 use nokv_engine::{Cf, Engine, WriteBatch};
 use nokv_percolator::{Key, Lock};
 use nokv_proto::errorpb;
@@ -255,4 +255,45 @@ async fn secondaries_of_a_refused_commit_stay_until_the_primary_is_rolled_back()
     let trace = cluster.take_trace();
     assert!(trace.iter().any(|line| line.starts_with("KvBatchRollback region 1")), "{trace:#?}");
     assert_eq!(cluster.locked(), ["apple", "kiwi"]);
+}
+
+/// The first call has left a secondary locked, which a later one with its start timestamp takes for its own.
+#[tokio::test(start_paused = true)]
+async fn a_failed_call_rolls_back_nothing_that_an_earlier_one_has_committed() {
+    let puts = |values: [&'static str; 3]| -> Vec<Mutation> {
+        ["apple", "kiwi", "quince"].into_iter().zip(values).map(|(key, value)| Mutation::put(key, value)).collect()
+    };
+    for by_mutate in [true, false] {
+        let cluster = Cluster::new();
+        let client = cluster.client();
+        let (start_ts, commit_ts) = (client.timestamp().await.unwrap(), client.timestamp().await.unwrap());
+        cluster.fail(Fault::always("KvCommit", Effect::Swallow).in_region(2));
+        client.mutate("apple", puts(["1"; 3]), start_ts, commit_ts, 3_000).await.unwrap();
+        client.drain().await;
+        // The very same call while a region is down, and then one with another value.
+        cluster.fail(Fault::always("KvPrewrite", Effect::Swallow).in_region(3));
+        for values in [["1"; 3], ["2", "1", "1"]] {
+            assert_eq!(cluster.locked(), ["kiwi"]);
+            if by_mutate {
+                client.mutate("apple", puts(values), start_ts, commit_ts, 3_000).await.unwrap_err();
+            } else {
+                client.two_phase_commit("apple", puts(values), start_ts).await.unwrap_err();
+            }
+            client.drain().await;
+        }
+        cluster.state.lock().faults.clear();
+        assert_eq!(client.get("kiwi").await.unwrap().unwrap(), "1");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mutate_with_the_start_timestamp_of_another_locks_no_further_key() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let (start_ts, commit_ts) = (Timestamp(100), Timestamp(150));
+    client.mutate("apple", vec![Mutation::put("apple", "1")], start_ts, commit_ts, 3_000).await.unwrap();
+    let others = vec![Mutation::put("apple", "2"), Mutation::put("kiwi", "2")];
+    client.mutate("apple", others, start_ts, commit_ts, 3_000).await.unwrap_err();
+    client.drain().await;
+    assert_eq!(client.get("kiwi").await.unwrap(), None);
 }

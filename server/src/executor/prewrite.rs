@@ -28,7 +28,7 @@ use super::read_timestamps::ReadTag;
 use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::write::Plain;
-use super::{Authorized, ExecuteError, Executor};
+use super::{Authorized, ExecuteError, Executor, WriteCommand as _};
 
 /// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
 const TIMESTAMPS_FOR_BLIND_WRITES: u32 = 512;
@@ -85,6 +85,11 @@ impl<E: Engine> Steps<E> for Locking<'_> {
         let known = executor.known_records(basis.drawn);
         let decided = command.execute_after_copy(&basis.view, known, self.constraints, InlineValues::SHORT, copied_ts);
         let outcome = executor.checked(decided)?;
+        // The floor would lack the copies of earlier leaders. Every client retries this error.
+        let is_unknown = floor.is_some() && basis.drawn.is_none() && !basis.leadership.is_first();
+        if is_unknown && !outcome.batch.is_empty() && command.changed_keys().next().is_some() {
+            return Err(RegionError::TermMoved.into());
+        }
         self.plain.undrawn = basis.drawn.is_none().then_some(basis.leadership);
         self.has_written = !outcome.batch.is_empty();
         Ok(Decision { outcome, in_memory_locks: None, floor, reply_after: None })

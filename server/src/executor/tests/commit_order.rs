@@ -3,10 +3,13 @@
 
 use nokv_engine::failpoint;
 use nokv_percolator::{CheckTxnStatus, StatusAction, TxnStatus};
+use nokv_proto::version::Version;
+use nokv_raftstore::RegionError;
 
 use super::super::commit_failpoints::IGNORE_NEWEST_READS;
 use super::super::{CommitRefusal, NotCommitted};
-use super::in_memory_locks::{commit, get, with_oracle};
+use super::held_commits::Silent;
+use super::in_memory_locks::{Oracle, commit, get, with_oracle};
 use super::*;
 
 /// A write with old timestamps arrives after a read that began when another store had committed at 500.
@@ -69,4 +72,19 @@ async fn a_commit_is_moved_only_where_all_stores_follow_the_primary() {
             wrong => panic!("{wrong:?}"),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_locks_nothing_until_it_knows_how_far_earlier_ones_may_have_copied() {
+    let after_split = |region: &mut Region| region.region_epoch = Some(RegionEpoch { conf_ver: 1, version: 2 });
+    let rig = Rig::start_with_regions(ExecutorOptions::default(), after_split).await;
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    let start_ts = Timestamp::compose(1_000_000_000_000, 0).0;
+    let cut_off = rig.executor.clone().with_oracle(Arc::new(Silent));
+    let refused = cut_off.prewrite(&context(1), prewrite(&["a"], start_ts), Timestamp::ZERO).await;
+    assert!(matches!(refused, Err(ExecuteError::Region(RegionError::TermMoved))), "{refused:?}");
+    assert_eq!(rig.lock_on("a").await, None);
+    let connected = rig.executor.clone().with_oracle(Arc::new(Oracle(start_ts.into())));
+    let reply = connected.prewrite(&context(1), prewrite(&["a"], start_ts), Timestamp::ZERO).await.unwrap();
+    assert_eq!(reply.errors, []);
 }

@@ -10,7 +10,7 @@ use super::super::confirmation::{HELD_MAX, StandbyWait};
 use super::*;
 
 /// Placement that does not respond.
-struct Silent;
+pub(super) struct Silent;
 
 impl TimestampOracle for Silent {
     fn timestamps(&self, _: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {

@@ -27,7 +27,8 @@ const ERROR_BYTES_MAX: usize = 1 << 20;
 /// Locks keys for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prewrite {
-    /// Mutations, in the client's order: where a key comes twice, the later one wins, or the only write.
+    /// Mutations, in the client's order: where a key comes twice, the later one wins, or the only write. A check
+    /// for absence applies in any case.
     pub mutations: Vec<Mutation>,
     /// The user key that decides the transaction.
     pub primary: Bytes,
@@ -280,9 +281,10 @@ impl Prewrite {
     fn last_of_each_key(&self) -> Vec<&Mutation> {
         let mut mutations: Vec<&Mutation> = self.mutations.iter().rev().collect();
         // Stable, so that of one key's mutations the last of the request comes first, and stays. Only a write
-        // replaces a write.
-        mutations.sort_by_key(|it| (&it.key, matches!(it.op, MutationOp::Lock | MutationOp::CheckNotExists)));
-        mutations.dedup_by(|later, first| later.key == first.key);
+        // replaces a write, and a check stays beside it.
+        let checks = |mutation: &Mutation| mutation.op == MutationOp::CheckNotExists;
+        mutations.sort_by_key(|it| (&it.key, checks(it), it.op == MutationOp::Lock));
+        mutations.dedup_by(|later, first| later.key == first.key && checks(later) == checks(first));
         mutations
     }
 

@@ -164,8 +164,9 @@ impl Model {
 
     pub fn prewrite(&mut self, claim: &Claim) -> PrewriteReply {
         let (locks, others): (Vec<&Wish>, Vec<&Wish>) =
-            claim.wishes.iter().partition(|wish| matches!(wish.op, MutationOp::Lock | MutationOp::CheckNotExists));
-        let last: BTreeMap<UserKey, &Wish> = locks.into_iter().chain(others).map(|wish| (wish.key, wish)).collect();
+            claim.wishes.iter().partition(|wish| wish.op == MutationOp::Lock);
+        let slot = |wish: &Wish| (wish.key, wish.op == MutationOp::CheckNotExists);
+        let last: BTreeMap<_, &Wish> = locks.into_iter().chain(others).map(|wish| (slot(wish), wish)).collect();
         let checked: Vec<(&Wish, Reply<bool>)> =
             last.into_values().map(|wish| (wish, self.check(claim, wish))).collect();
         let errors: Vec<KeyError> = checked.iter().filter_map(|(_, check)| check.clone().err()).collect();

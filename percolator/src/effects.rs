@@ -46,18 +46,6 @@ fn expired(key: &Key, lock: &Lock, commit_ts: Timestamp, bound: Timestamp) -> Re
     })
 }
 
-/// The timestamp of the newest commit of `key`, if that is at `from` or above.
-fn newest_commit<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<Option<Timestamp>> {
-    let mut versions = Versions::down_to(view, key, from)?;
-    while let Some((at, record)) = versions.record()? {
-        if record.kind != WriteKind::Rollback {
-            return Ok(Some(at));
-        }
-        versions.older()?;
-    }
-    Ok(None)
-}
-
 /// Turns a lock into the record of its commit at `commit_ts`. Writes nothing if another commit has that place, or would
 /// hide its change. A pessimistic transaction passes commits above its start, so its program can choose such a place.
 pub(crate) fn commit_lock<V: ReadView>(
@@ -89,7 +77,7 @@ pub(crate) fn commit_lock<V: ReadView>(
     if may_be_taken
         && !lock.for_update_ts.is_zero()
         && lock.kind.changes_value()
-        && let Some(newest) = newest_commit(view, key, commit_ts)?
+        && let Some(newest) = Versions::down_to(view, key, commit_ts)?.first_commit()?
     {
         return Ok(Err(expired(key, lock, commit_ts, newest.next())?));
     }

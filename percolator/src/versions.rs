@@ -46,6 +46,17 @@ impl<'v, V: ReadView> Versions<'v, V> {
     pub(crate) fn older(&mut self) -> Result<()> {
         Ok(self.cursor.as_mut().map_or(Ok(()), Cursor::next)?)
     }
+
+    /// Timestamp of the first record from here on that is no rollback mark.
+    pub(crate) fn first_commit(mut self) -> Result<Option<Timestamp>> {
+        while let Some((at, record)) = self.record()? {
+            if record.kind != WriteKind::Rollback {
+                return Ok(Some(at));
+            }
+            self.older()?;
+        }
+        Ok(None)
+    }
 }
 
 /// The range of the records of `key` from `from` down to `until`.
@@ -143,14 +154,7 @@ fn value_of(change: Change, load: impl FnOnce(Timestamp, Timestamp) -> Result<By
 /// # Errors
 /// See [`crate::Error`].
 pub fn newest_commit<V: ReadView>(view: &V, key: &Key) -> Result<Option<Timestamp>> {
-    let mut versions = Versions::of(view, key, Timestamp::MAX)?;
-    while let Some((at, record)) = versions.record()? {
-        if record.kind != WriteKind::Rollback {
-            return Ok(Some(at));
-        }
-        versions.older()?;
-    }
-    Ok(None)
+    Versions::of(view, key, Timestamp::MAX)?.first_commit()
 }
 
 /// Commit timestamp of the put or deletion of `key` that a reader at `version` sees.

@@ -16,8 +16,8 @@
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
 use nokv_percolator::{
-    CommitBy, InMemoryLockGuard, InlineValues, KeyError, KeyGuard, LockConstraints, LockKind, Outcome, Prewrite,
-    PrewriteReply, Timestamp,
+    CommitBy, InMemoryLockGuard, InlineValues, KeyError, KeyGuard, LockConstraints, LockKind, Prewrite, PrewriteReply,
+    Timestamp,
 };
 use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RequestContext};
@@ -25,9 +25,8 @@ use tokio::time::Instant;
 
 use super::max_ts_sync::Leadership;
 use super::read_timestamps::ReadTag;
-use super::safe_point::check_at_least;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
-use super::write::Plain;
+use super::write::{Plain, refusal_below};
 use super::{Authorized, ExecuteError, Executor, WriteCommand as _};
 
 /// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
@@ -75,10 +74,9 @@ impl<E: Engine> Steps<E> for Locking<'_> {
     }
 
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
-        let (command, safe_point) = (self.plain.command, executor.safe_point());
-        if check_at_least(command.start_ts, safe_point).is_err() {
-            let refusal = executor.checked(command.refuse_below(&basis.view, safe_point))?;
-            return Ok(Outcome::unchanged(refusal).into());
+        let command = self.plain.command;
+        if let Some(refusal) = executor.checked(refusal_below(command, &basis.view, executor.safe_point()))? {
+            return Ok(refusal.into());
         }
         let floor = executor.floor_of_new_locks(basis.leadership, command.start_ts);
         let copied_ts = floor.as_deref().copied().filter(|floor| *floor > command.start_ts).unwrap_or_default();
@@ -131,10 +129,8 @@ impl<E: Engine> Steps<E> for Choosing<'_> {
 
     fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
         let (command, PrewriteTerms { constraints, max_commit_ts, is_blind, .. }) = (&mut self.command, self.terms);
-        let safe_point = executor.safe_point();
-        if check_at_least(command.start_ts, safe_point).is_err() {
-            let refusal = executor.checked(command.refuse_below(&basis.view, safe_point))?;
-            return Ok(Outcome::unchanged(refusal).into());
+        if let Some(refusal) = executor.checked(refusal_below(command, &basis.view, executor.safe_point()))? {
+            return Ok(refusal.into());
         }
         let known = executor.known_records(basis.drawn);
         let announced = self.announced.take().filter(|_| basis.drawn.is_some());

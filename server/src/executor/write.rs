@@ -242,11 +242,20 @@ impl WriteCommand for Prewrite {
         known: KnownRecords<'_>,
         safe_point: Timestamp,
     ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
-        match check_at_least(self.start_ts, safe_point) {
-            Ok(()) => self.execute_knowing(view, known),
-            Err(_) => self.refuse_below(view, safe_point).map(Outcome::unchanged),
-        }
+        refusal_below(self, view, safe_point)?.map_or_else(|| self.execute_knowing(view, known), Ok)
     }
+}
+
+/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other.
+pub(super) fn refusal_below<V: ReadView>(
+    command: &Prewrite,
+    view: &V,
+    safe_point: Timestamp,
+) -> nokv_percolator::Result<Option<Outcome<PrewriteReply>>> {
+    if check_at_least(command.start_ts, safe_point).is_ok() {
+        return Ok(None);
+    }
+    Ok(Some(Outcome::unchanged(command.refuse_below(view, safe_point)?)))
 }
 
 impl WriteCommand for CheckTxnStatus {

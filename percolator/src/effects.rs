@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::fail_point;
-use nokv_engine::failpoint::{self, LOSE_INLINE_VALUE, LOSE_OVERLAPPED_ROLLBACK};
+use nokv_engine::failpoint::{self, COMMIT_BELOW_ANOTHER, LOSE_INLINE_VALUE, LOSE_OVERLAPPED_ROLLBACK};
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
 use crate::holders::OwnLock;
@@ -77,6 +77,7 @@ pub(crate) fn commit_lock<V: ReadView>(
     if may_be_taken
         && !lock.for_update_ts.is_zero()
         && lock.kind.changes_value()
+        && !failpoint::is_on(COMMIT_BELOW_ANOTHER)
         && let Some(newest) = Versions::down_to(view, key, commit_ts)?.first_commit()?
     {
         return Ok(Err(expired(key, lock, commit_ts, newest.next())?));

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use nokv_engine::failpoint::{
     self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS,
-    OVERLOOK_OTHER_HOLDERS, REPEAT_BLIND_WRITES,
+    OVERLOOK_OTHER_HOLDERS, OVERLOOK_OTHER_VALUE, REPEAT_BLIND_WRITES, REPLACE_WRITE_BY_LOCK,
 };
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
@@ -283,7 +283,8 @@ impl Prewrite {
         // Stable, so that of one key's mutations the last of the request comes first, and stays. Only a write
         // replaces a write, and a check stays beside it.
         let checks = |mutation: &Mutation| mutation.op == MutationOp::CheckNotExists;
-        mutations.sort_by_key(|it| (&it.key, checks(it), it.op == MutationOp::Lock));
+        let keeps_writes = !failpoint::is_on(REPLACE_WRITE_BY_LOCK);
+        mutations.sort_by_key(|it| (&it.key, checks(it), it.op == MutationOp::Lock && keeps_writes));
         mutations.dedup_by(|later, first| later.key == first.key && checks(later) == checks(first));
         mutations
     }
@@ -398,6 +399,7 @@ impl Prewrite {
     /// lock cannot be compared, because a range deletion turns any write into one.
     fn differs<V: ReadView>(&self, view: &V, mutation: &Mutation, is_put: bool, short: Option<&[u8]>) -> Result<bool> {
         Ok(match (mutation.op.value(), short) {
+            _ if failpoint::is_on(OVERLOOK_OTHER_VALUE) => false,
             (None, _) => is_put && mutation.op == MutationOp::Delete,
             (Some(_), _) if !is_put => true,
             (Some(value), Some(short)) => *short != value[..],

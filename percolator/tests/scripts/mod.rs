@@ -331,6 +331,9 @@ fn failpoints_are_seen() {
         (failpoint::TRUST_STALE_PRIMARY, "pessimistic/a_stale_primary_decides_nothing"),
         (failpoint::BOUND_FROM_CHECKED_KEYS, "async_commit/checked_keys"),
         (failpoint::IGNORE_LOCK_CONSTRAINTS, "pessimistic/a_lock_granted_again_violates_its_constraint"),
+        (failpoint::REPLACE_WRITE_BY_LOCK, "prewrite/same_key_twice"),
+        (failpoint::OVERLOOK_OTHER_VALUE, "prewrite/own_lock"),
+        (failpoint::COMMIT_BELOW_ANOTHER, "pessimistic/a_secondary_commits_above_a_commit_that_would_hide_it"),
     ];
     for (name, script) in seen_by {
         let recorded = std::fs::read_to_string(format!("testscripts/{script}")).unwrap();

@@ -89,7 +89,7 @@ impl<E: Engine> Store<E> {
         durability: Durability,
     ) -> Result<Timestamp> {
         let mutations: Vec<Mutation> = writes.into_iter().map(|(key, write)| mutation(key, write)).collect();
-        let committed = self.write_in_turn(read, mutations).and_then(|(committed_at, number)| {
+        let committed = self.write_in_turn(read, mutations, durability).and_then(|(committed_at, number)| {
             if durability == Durability::Sync {
                 self.syncs.sync(&self.engine, number)?;
             }
@@ -106,8 +106,14 @@ impl<E: Engine> Store<E> {
     }
 
     /// The commit, written but not synced, and its number. Errors have keys as they are stored.
-    fn write_in_turn(&self, read: Option<&Snapshot<E>>, mutations: Vec<Mutation>) -> Result<(Timestamp, u64)> {
+    fn write_in_turn(
+        &self,
+        read: Option<&Snapshot<E>>,
+        mutations: Vec<Mutation>,
+        durability: Durability,
+    ) -> Result<(Timestamp, u64)> {
         let began = Instant::now();
+        let awaited = awaited_keys(&mutations, durability);
         let mut committer = self.committer.lock();
         if let Some(refusal) = &committer.refusal {
             return Err(refusal.clone());
@@ -151,7 +157,7 @@ impl<E: Engine> Store<E> {
             hot_keys.count(prewrite.keys(), now.steady_ms);
         }
         committer.written.note(prewrite.keys());
-        let number = self.publish(prewrite.mutations.len(), commit_ts);
+        let number = self.publish(prewrite.mutations.len(), commit_ts, awaited);
         if let Some(recent) = &mut committer.recent {
             recent.note(&prewrite.mutations, commit_ts);
             // Whoever enters from now on reads this commit.
@@ -181,10 +187,11 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Lets others read a commit of so many keys that the engine has, and returns its number.
-    pub(crate) fn publish(&self, keys: usize, commit_ts: Timestamp) -> u64 {
-        // First, so that a sync by whoever has read this commit covers it.
-        let number = self.syncs.count_written();
+    /// Lets others read a commit of so many keys that the engine has, and returns its number. Readers of the
+    /// `awaited` keys wait for its sync.
+    pub(crate) fn publish(&self, keys: usize, commit_ts: Timestamp, awaited: Vec<Key>) -> u64 {
+        // First, so that whoever reads this commit finds it there, and covers it with a sync.
+        let number = self.syncs.count_written(commit_ts, awaited);
         self.published.store(commit_ts.0, Ordering::SeqCst);
         self.counters.commits.fetch_add(1, Ordering::Relaxed);
         self.counters.records.fetch_add(keys as u64, Ordering::Relaxed);
@@ -246,6 +253,14 @@ impl<E: Engine> Store<E> {
     }
 }
 
+/// The keys whose readers wait until a commit is on disk.
+fn awaited_keys(mutations: &[Mutation], durability: Durability) -> Vec<Key> {
+    if durability != Durability::Sync {
+        return Vec::new();
+    }
+    mutations.iter().filter(|it| it.op != MutationOp::Lock).map(|it| it.key.clone()).collect()
+}
+
 /// A transaction, or a part of it, that is prewritten and committed at once.
 pub(crate) fn one_phase(mutations: Vec<Mutation>, start_ts: Timestamp) -> Prewrite {
     Prewrite {
@@ -273,7 +288,27 @@ pub(crate) fn mutation(key: Key, write: Write) -> Mutation {
 
 #[cfg(test)]
 mod tests {
+    use nokv_engine::MemoryEngine;
+
     use super::*;
+    use crate::Db;
+
+    #[test]
+    fn only_readers_of_its_keys_wait_for_the_sync_of_a_commit() {
+        let db = Db::unkept(MemoryEngine::new()).unwrap();
+        let writes = vec![mutation(Key::encode(b"b"), Write::Put("paid".into()))];
+        db.store().write_in_turn(None, writes, Durability::Sync).unwrap();
+        assert_eq!(db.get("a"), Ok(None));
+        assert_eq!(db.snapshot().range("a".."b").count(), 0);
+        assert_eq!(db.begin().get("b").unwrap().unwrap(), "paid", "its commit would wait");
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                assert_eq!(db.get("b").unwrap().unwrap(), "paid");
+                assert_eq!(db.store().engine.unsynced_batches(), 0);
+            });
+            db.persist().unwrap();
+        });
+    }
 
     fn at(wall_ms: u64, steady_ms: u64) -> ClockReading {
         ClockReading { wall_ms, steady_ms }

@@ -124,10 +124,10 @@ impl<E: Engine> Db<E> {
         &self.owner.store
     }
 
-    /// The newest committed value of `key`.
+    /// The newest committed value of `key`. If a commit of the key is being synced, waits until it is on disk.
     ///
     /// # Errors
-    /// [`Error::InvalidInput`]; damaged data.
+    /// [`Error::InvalidInput`]; damaged data; [`Error::Disk`] if that sync has failed.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         let key = checked_key(key.as_ref())?;
         self.store().get(key).map(|(value, _)| value)

@@ -104,8 +104,9 @@ pub enum Error {
     /// An export could not be written or read. The store remains usable; a damaged export has changed nothing.
     #[error("export: {0}")]
     Stream(String),
-    /// The disk failed. Further writes are rejected; reads continue. It is unknown whether the failed commit is on
-    /// disk: repair the disk or free space, reopen the directory, and read to find out.
+    /// The disk failed. Further writes are rejected; reads continue, except for the keys of a commit whose sync
+    /// failed. It is unknown whether the failed commit is on disk: repair the disk or free space, reopen the directory,
+    /// and read to find out.
     #[error("{}, then reopen the directory and check which writes were applied", explain_disk(.0))]
     Disk(String),
     /// Data on disk is damaged. Keep the directory, and restore a backup into another one.

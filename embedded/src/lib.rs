@@ -30,8 +30,8 @@
 //! program moves to a cluster by beginning its transactions there, and adding `.await`.
 //!
 //! - **Transactions** see one moment and their own writes; the first to commit a key wins, and the other gets
-//!   [`Error::Conflict`]. Readers never wait, and nobody waits for them. [`Isolation::Serializable`] also checks what
-//!   they have read.
+//!   [`Error::Conflict`]. [`Isolation::Serializable`] also checks what they have read.
+//! - **Readers** wait only for the sync of a commit whose keys they read, and nobody waits for them.
 //! - **Durability** is chosen for the store or for each commit: [`Durability`].
 //! - **Spaces** have keys of their own, and entries that may have a time to live: [`Db::space`].
 //! - **Reading** a key again is fast while it is in a cache of newest versions, of 16 MiB unless

@@ -65,7 +65,7 @@ impl<E: Engine> Store<E> {
         self.engine.ingest(NAME, &[range])?;
 
         self.newest.note_all(published_at);
-        self.publish(keys, published_at);
+        self.publish(keys, published_at, Vec::new());
         if let Some(recent) = &mut committer.recent {
             recent.note_all(published_at);
         }

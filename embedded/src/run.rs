@@ -35,7 +35,14 @@ impl<E: Engine> Db<E> {
         let mut attempt = 1;
         loop {
             let mut transaction = self.begin();
-            let value = work(&mut transaction, attempt)?;
+            let value = match work(&mut transaction, attempt) {
+                Ok(value) => value,
+                Err(error) => {
+                    // An error such as `AlreadyExists` reports what was read.
+                    self.store().syncs.wait_for_range(transaction.start_ts(), &[], &[])?;
+                    return Err(error);
+                }
+            };
             match transaction.commit() {
                 Ok(_) => return Ok(value),
                 Err(Error::Conflict { .. } | Error::TransactionTooOld { .. })

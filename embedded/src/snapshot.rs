@@ -16,6 +16,7 @@ use crate::limits::checked_key;
 use crate::readers::{Held, Reader, Readers};
 use crate::recent_commits::Reads;
 use crate::store::Store;
+use crate::syncs::Syncs;
 use crate::{Error, Range, Result};
 
 /// A consistent, read-only view of the store at one timestamp. Cheap to clone. Overwritten versions use disk space
@@ -25,6 +26,8 @@ pub struct Snapshot<E: Engine = RocksEngine> {
     pinned: Arc<Pinned<E>>,
     /// Of a serializable transaction: what is read here is noted.
     reads: Option<Arc<Reads>>,
+    /// Set if it was taken while a commit in it was being synced: reads of that commit's keys wait.
+    syncs: Option<Arc<Syncs>>,
 }
 
 #[derive(Debug)]
@@ -41,18 +44,20 @@ struct Pinned<E: Engine> {
 impl<E: Engine> Snapshot<E> {
     /// For a reader that was let in.
     pub(crate) fn new(store: &Store<E>, reader: Reader, present: Timestamp) -> Self {
+        let syncs = store.syncs.oldest_unsynced(reader.timestamp()).map(|_| Arc::clone(&store.syncs));
         let view = RwLock::new(Some(Arc::new(store.engine.view())));
         let pinned = Arc::new(Pinned { view, scan: Mutex::new(None), reader, present });
         if store.options.snapshot_age_max.is_some() {
             let held: Weak<Pinned<E>> = Arc::downgrade(&pinned);
             pinned.reader.holds(held);
         }
-        Self { pinned, reads: None }
+        Self { pinned, reads: None, syncs }
     }
 
-    /// The same, for a transaction that notes what it reads, if there is any need.
-    pub(crate) fn noting(self, reads: Option<Reads>) -> Self {
-        Self { reads: reads.map(Arc::new), ..self }
+    /// The same, for a transaction that notes what it reads, if there is any need. Its reads wait for no sync, or
+    /// the commits of one key could not share one.
+    pub(crate) fn of_transaction(self, reads: Option<Reads>) -> Self {
+        Self { reads: reads.map(Arc::new), syncs: None, ..self }
     }
 
     /// What was read, if it is noted.
@@ -68,7 +73,7 @@ impl<E: Engine> Snapshot<E> {
     /// The value of `key` in this snapshot.
     ///
     /// # Errors
-    /// [`Error::InvalidInput`], [`Error::SnapshotEnded`]; damaged data.
+    /// [`Error::InvalidInput`], [`Error::SnapshotEnded`]; damaged data; [`Error::Disk`] as [`Db::get`](crate::Db::get).
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
         self.get_encoded(checked_key(key.as_ref())?)
     }
@@ -100,18 +105,30 @@ impl<E: Engine> Snapshot<E> {
         if let Some(reads) = &self.reads {
             reads.note_key(&key);
         }
+        if let Some(syncs) = &self.syncs {
+            syncs.wait_for_key(self.timestamp(), &key)?;
+        }
         self.with_view(|view| read_value(&**view, key, self.timestamp()))
     }
 
     /// Reads the next pairs of a range.
     pub(crate) fn read_page(&self, part: &Part, rows: usize) -> Result<Page> {
-        self.with_view(|view| {
+        let page = self.with_view(|view| {
             // Others who read pages in the same snapshot do not wait for this one.
             let mut scan = self.pinned.scan.lock().take();
             let page = KeptScan::read_page(&mut scan, view, part, self.timestamp(), rows)?;
             *self.pinned.scan.lock() = scan;
             Ok(page)
-        })
+        })?;
+        if let Some(syncs) = &self.syncs {
+            let (start, end) = match &page.stopped_at {
+                Some(stopped_at) if part.reverse => (stopped_at, &part.end),
+                Some(stopped_at) => (&part.start, stopped_at),
+                None => (&part.start, &part.end),
+            };
+            syncs.wait_for_range(self.timestamp(), start, end)?;
+        }
+        Ok(page)
     }
 
     /// Gives up the cursors that are kept for the next page: they would keep whole files on disk.

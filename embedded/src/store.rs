@@ -37,7 +37,7 @@ pub(crate) struct Store<E: Engine> {
     /// Open transactions whose reads are checked.
     pub(crate) transactions: Arc<Readers>,
     pub(crate) spaces: Spaces,
-    pub(crate) syncs: Syncs,
+    pub(crate) syncs: Arc<Syncs>,
     pub(crate) counters: Counters,
     /// Held for a step of a collection or a sweep, whose view would keep what another step removes. Taken before
     /// the lock of the committer.
@@ -101,7 +101,7 @@ impl<E: Engine> Store<E> {
             spaces: Spaces::new(record.bound_ms, clock.now(), expiries),
             clock,
             upkeep: Mutex::new(()),
-            syncs: Syncs::default(),
+            syncs: Arc::default(),
             counters: Counters::default(),
             opened_at,
             published: AtomicU64::new(opened_at.0),
@@ -126,22 +126,32 @@ impl<E: Engine> Store<E> {
         // It has its place before it sees anything, so that no commit is forgotten in between.
         let place = (self.options.isolation == Isolation::Serializable)
             .then(|| self.transactions.enter(|| self.published()).expect("nothing is ever collected for these"));
-        self.snapshot().noting(place.map(Reads::new))
+        self.snapshot().of_transaction(place.map(Reads::new))
     }
 
     /// The newest committed value of a key, and the moment at which it was that.
     ///
     /// # Errors
-    /// Those of the engine.
+    /// Those of the engine, also from the sync of the key's last commit.
     pub(crate) fn get(&self, key: Key) -> Result<(Option<Bytes>, Timestamp)> {
         let at = self.published();
         if let Some(found) = self.engine.read_cache().and_then(|cache| cached_value(cache, &key, at))
             && self.readers.safe_point() <= at
         {
+            self.wait_for_sync(&key, at)?;
             return Ok((found.map(|found| found.value), at));
         }
         let (view, at) = self.view_now();
+        self.wait_for_sync(&key, at)?;
         Ok((read_value(&view, key, at)?, at))
+    }
+
+    /// As [`Syncs::wait_for_key`], but without a lock for most other keys.
+    fn wait_for_sync(&self, key: &Key, at: Timestamp) -> Result<()> {
+        match self.syncs.oldest_unsynced(at) {
+            Some(oldest) if self.newest.known().may_reach(key, oldest) => self.syncs.wait_for_key(at, key),
+            _ => Ok(()),
+        }
     }
 
     /// A view, and the newest moment that is in it whole. For one read: nothing holds collection back afterwards.

@@ -99,10 +99,21 @@ fn what_a_synced_transaction_has_read_survives() {
 fn after_a_failed_sync_nothing_more_is_written_and_reads_go_on() {
     let engine = MemoryEngine::new();
     let db = Db::over(engine.clone()).unwrap();
+    db.stop_background_work();
     db.put("key", "1").unwrap();
+    db.put("other", "1").unwrap();
+    let before = db.snapshot();
     engine.set_faults(nokv_engine::FaultPlan { fail_sync: Some(1), ..Default::default() });
     assert!(matches!(db.put("key", "2"), Err(Error::Disk(_))));
     assert!(matches!(db.put("key", "3"), Err(Error::Disk(_))));
-    assert!(db.get("key").unwrap().is_some());
+    assert_eq!(before.get("key").unwrap().unwrap(), "1");
+    assert!(db.get("other").unwrap().is_some());
+    assert!(db.snapshot().prefix("other").next().unwrap().is_ok());
+    // A power failure can lose the second value.
+    assert!(matches!(db.get("key"), Err(Error::Disk(_))));
+    assert!(matches!(db.snapshot().get("key"), Err(Error::Disk(_))));
+    assert!(matches!(db.snapshot().iter().next(), Some(Err(Error::Disk(_)))));
+    assert!(matches!(db.snapshot().iter().next_back(), Some(Err(Error::Disk(_)))));
+    assert!(matches!(db.update(|txn| txn.insert("key", "4")), Err(Error::Disk(_))));
     assert!(matches!(db.close(), Err(Error::Disk(_))));
 }

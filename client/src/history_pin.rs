@@ -149,6 +149,11 @@ impl Client {
 }
 
 impl Client {
+    /// True if `pin` is known to be of this client's cluster. Without histories, all clusters look alike.
+    pub(crate) fn is_in_cluster_of(&self, pin: &HistoryPin) -> bool {
+        matches!(*pin.0.state.lock(), State::In(origin, _) if origin.history != 0 && origin == self.origin())
+    }
+
     pub(crate) fn origin(&self) -> Origin {
         let history = self.inner.oracle.history();
         Origin { history, is_earlier_standby: history == 0 && self.is_standby() }

@@ -18,6 +18,7 @@ mod spread;
 pub(crate) mod sweep;
 pub(crate) mod views;
 
+use std::fmt::Display;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
@@ -278,7 +279,12 @@ impl Space {
     /// True if the space was seen recently and in the history that `user` is in, so that it need not be looked up.
     pub(crate) fn is_trusted(&self, user: &Client) -> bool {
         let seen = self.seen.lock();
-        seen.0.elapsed() < TRUSTED && user.is_in_history(&seen.1)
+        seen.0.elapsed() < TRUSTED && user.is_in_history(&seen.1) && self.is_at_home(user, &seen.1)
+    }
+
+    /// True if `user` is known to be a client of the cluster in which the space was seen under `pin`.
+    fn is_at_home(&self, user: &Client, pin: &HistoryPin) -> bool {
+        Arc::ptr_eq(&self.client.inner, &user.inner) || user.is_in_cluster_of(pin)
     }
 
     /// Refuses if the space was dropped or lost, which is looked up every few seconds and in every new history.
@@ -297,14 +303,13 @@ impl Space {
     /// Its newest record, if the cluster of `user` has it too. In another cluster its id may be that of another space.
     async fn record_for(&self, user: &Client) -> Result<Bytes> {
         let record = self.record().await?;
-        if Arc::ptr_eq(&self.client.inner, &user.inner) || user.is_in_history(&self.pin()) {
+        if self.is_at_home(user, &self.pin()) {
             return Ok(record);
         }
         if user.get(Directory::SPACES.key(&self.name)).await?.as_ref() == Some(&record) {
             return Ok(record);
         }
-        let text = format!("space {:?} was opened in another cluster", self.name);
-        Err(refused(tag(ErrorCode::InvalidInput, format_args!("{text}; open it with the client that uses it"))))
+        Err(of_other_cluster(format_args!("space {:?}", self.name)))
     }
 
     /// Runs a single operation in the history in which the space was seen, or else in the next one that has it.
@@ -373,6 +378,11 @@ pub(crate) fn read(key: &[u8], bytes: &Bytes, at: Timestamp) -> Result<Option<Wi
 /// What the record of `key` says.
 pub(crate) fn understood<T>(key: impl AsRef<[u8]>, decoded: nokv_spaces::Result<T>) -> Result<T> {
     decoded.map_err(|damage| refused(format!("entry {:?}: {damage}", ShownKey::new(&key))))
+}
+
+fn of_other_cluster(space: impl Display) -> Error {
+    let text = format!("{space} was opened in another cluster; open it with the client that uses it");
+    refused(tag(ErrorCode::InvalidInput, text))
 }
 
 fn refused(reason: String) -> Error {

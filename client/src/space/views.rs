@@ -17,7 +17,7 @@ use crate::read::scan::{Pair, ScanRange, successor};
 use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
 use crate::space::merge::{Merge, Reader};
-use crate::space::{Space, WithTtl, read, understood};
+use crate::space::{Space, WithTtl, of_other_cluster, read, understood};
 use crate::txn::transaction::Transaction;
 
 /// Most entries that a page has beyond the limit of its scan.
@@ -245,7 +245,11 @@ impl SpaceTransaction<'_> {
 
     fn key_to_write(&mut self, key: &[u8]) -> Result<Bytes> {
         let whole_key = self.space.checked_key(key)?;
-        self.transaction.spaces.entry(self.space.layout.space).or_insert_with(|| self.space.clone());
+        let first = self.transaction.spaces.entry(self.space.layout.space).or_insert_with(|| self.space.clone());
+        // The commit checks one space for each id.
+        if first.name() != self.space.name() {
+            return Err(of_other_cluster(format_args!("space {:?} or {:?}", first.name(), self.space.name())));
+        }
         Ok(whole_key)
     }
 

@@ -422,3 +422,27 @@ async fn new_and_old_space_after_a_lost_counter() -> (Vec<String>, Vec<String>) 
     scratch.put("own", "1").await.unwrap();
     (all(scratch.iter()).await, all(empty.iter()).await)
 }
+
+/// The first space of each cluster has the same id, and these clusters have no histories that would tell them apart.
+#[tokio::test(start_paused = true)]
+async fn the_space_of_one_static_cluster_leads_to_no_entries_of_another() {
+    let (east, west) = (Cluster::new(), Cluster::new());
+    let client = west.client();
+    let orders = east.client().space("orders").await.unwrap();
+    let salaries = client.space("salaries").await.unwrap();
+    orders.put("ann", "2 apples").await.unwrap();
+    salaries.put("ann", "9000").await.unwrap();
+    let (mut alone, mut mixed) = (client.begin().await.unwrap(), client.begin().await.unwrap());
+    alone.space(&orders).put("ann", "1 pear").unwrap();
+    mixed.space(&salaries).put("bob", "8000").unwrap();
+    let errors = [
+        client.snapshot().await.unwrap().space(&orders).get("ann").await.unwrap_err(),
+        alone.commit().await.unwrap_err(),
+        mixed.space(&orders).put("ann", "1 pear").unwrap_err(),
+    ];
+    for error in errors {
+        assert!(error.to_string().contains("opened in another cluster"), "{error}");
+    }
+    let second = east.client().snapshot().await.unwrap();
+    assert_eq!(second.space(&orders).get("ann").await.unwrap().unwrap(), "2 apples");
+}

@@ -78,16 +78,7 @@ impl HeldLocks {
     pub(crate) fn keep_alive(&mut self) {
         let Some(primary) = self.primary.clone().filter(|_| self.heart_beat.is_none()) else { return };
         let (client, start_ts, began) = (self.client.clone(), self.start_ts, self.began);
-        let beating = async move {
-            loop {
-                tokio::time::sleep(client.options().lock_ttl_base / BEATS).await;
-                let advise_lock_ttl = client.options().lock_ttl_ms(0, began.elapsed());
-                // One that fails is followed by the next. If the lock is gone, the commit will say so.
-                if let Ok(false) = client.heart_beat(start_ts, &primary, advise_lock_ttl).await {
-                    return;
-                }
-            }
-        };
+        let beating = async move { client.keep_primary_alive(start_ts, &primary, began).await };
         self.heart_beat = Some(tokio::spawn(beating).abort_handle());
     }
 
@@ -124,6 +115,18 @@ impl Drop for HeldLocks {
 }
 
 impl Client {
+    /// Prolongs the lock of `primary` until it is gone, which the commit then reports.
+    pub(crate) async fn keep_primary_alive(&self, start_ts: Timestamp, primary: &Bytes, began: Instant) {
+        loop {
+            tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
+            let advise_lock_ttl = self.options().lock_ttl_ms(0, began.elapsed());
+            // One that fails is followed by the next.
+            if let Ok(false) = self.heart_beat(start_ts, primary, advise_lock_ttl).await {
+                return;
+            }
+        }
+    }
+
     /// Prolongs a transaction's life, which its primary's lock stands for. False: there is no such lock any more.
     pub(crate) async fn heart_beat(&self, start_ts: Timestamp, primary: &Bytes, advise_lock_ttl: u64) -> Result<bool> {
         let request = kvrpcpb::TxnHeartBeatRequest {

@@ -2,7 +2,6 @@
 //! store, in the order in which the waiters came, until the operation's deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::held_locks::{BEATS, HeldLocks};
+use super::held_locks::HeldLocks;
 use super::key_error;
 use super::mutation::LocatedKey;
 use crate::client::Client;
@@ -119,20 +118,12 @@ impl Client {
         if !needs_beats {
             return rest.await;
         }
-        match select(rest, Box::pin(self.extend_new_primary(locking))).await {
+        // Unlike those of `HeldLocks::keep_alive`, these end with the call: after a failure or a cancellation, the next
+        // call chooses another primary.
+        let beats = Box::pin(self.keep_primary_alive(locking.start_ts, &locking.primary, locking.began));
+        match select(rest, beats).await {
             Either::Left((outcome, _)) => outcome,
-            Either::Right((never, _)) => match never {},
-        }
-    }
-
-    /// Keeps a new primary alive while other keys are waited for. Unlike [`HeldLocks::keep_alive`], it ends with the
-    /// call: after a failure or a cancellation, the next call chooses another primary.
-    async fn extend_new_primary(&self, locking: &Locking) -> Infallible {
-        loop {
-            tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
-            let ttl_ms = self.options().lock_ttl_ms(0, locking.began.elapsed());
-            // If the lock is gone, the commit reports it.
-            let _ = self.heart_beat(locking.start_ts, &locking.primary, ttl_ms).await;
+            Either::Right(((), rest)) => rest.await,
         }
     }
 

@@ -121,14 +121,12 @@ impl Transaction {
     /// Locks what is not locked yet; its values if asked for.
     async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(key)).collect();
-        let noted = new.iter().try_for_each(|key| self.lock_key(key));
-        if noted.is_err() || self.held.is_some() {
-            // That has only checked the limits: the keys of a call that fails or is cancelled are not committed.
-            new.iter().for_each(|key| self.unlock_key(key));
-        }
-        noted?;
-        let Some(held) = &mut self.held else { return Ok(BTreeMap::new()) };
-        let values = self.client.lock_for(held, keys.clone(), returns_values).await?;
+        self.check_locks(&new)?;
+        let values = match &mut self.held {
+            Some(held) => self.client.lock_for(held, keys.clone(), returns_values).await?,
+            None => BTreeMap::new(),
+        };
+        // Only now: the keys of a call that fails or is cancelled are not committed.
         new.iter().try_for_each(|key| self.lock_key(key))?;
         Ok(values)
     }

@@ -280,35 +280,40 @@ impl Transaction {
         self.client.commit_mutations(&primary, mutations, begun, budget).await
     }
 
-    /// Takes back that a key is to be locked.
-    pub(crate) fn unlock_key(&mut self, key: &Bytes) {
-        if self.writes.get(key) == Some(OwnWrite::Lock) {
-            self.writes.undo(key);
-            self.bytes -= key.len();
-            if let Some(held) = &mut self.held {
-                held.written_unlocked.remove(key);
-            }
-        }
-    }
-
     /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
+
+    /// Checks that [`Transaction::lock_key`] would accept all of `new`: distinct keys that are not among its writes.
+    pub(crate) fn check_locks(&self, new: &[&Bytes]) -> Result<()> {
+        let (mut keys, mut bytes) = (self.writes.len(), self.bytes);
+        for key in new {
+            self.client.check_key(key)?;
+            (keys, bytes) = (keys + 1, bytes + key.len());
+            self.check_size(keys, bytes)?;
+        }
+        Ok(())
+    }
+
+    fn check_size(&self, keys: usize, bytes: usize) -> Result<()> {
+        let options = self.client.options();
+        let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
+        if keys > keys_max || bytes > bytes_max {
+            return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
+        }
+        Ok(())
+    }
 
     fn buffer(&mut self, mutation: Mutation) -> Result<()> {
         match &mutation.write {
             Write::Put(value) => self.client.check_pair(&mutation.key, value)?,
             Write::Delete | Write::Lock => self.client.check_key(&mutation.key)?,
         }
-        let options = self.client.options();
-        let (keys_max, bytes_max) = (options.transaction_keys_max, options.transaction_bytes_max);
         let old = self.writes.get(&mutation.key);
         let keys = self.writes.len() + usize::from(old.is_none());
         let replaced =
             old.map_or(0, |old| mutation.key.len() + if let OwnWrite::Put(value) = old { value.len() } else { 0 });
         let bytes = self.bytes + mutation.bytes() - replaced;
-        if keys > keys_max || bytes > bytes_max {
-            return Err(InvalidInput::TransactionTooLarge { keys, bytes, keys_max, bytes_max }.into());
-        }
+        self.check_size(keys, bytes)?;
         self.bytes = bytes;
         if let Some(held) = &mut self.held
             && !held.keys.contains(&mutation.key)

@@ -91,6 +91,12 @@ impl Side<'_> {
     }
 
     pub(crate) fn require_no_restore(&self) -> Result<()> {
+        if self.is_restoring && self.record.fenced {
+            return refuse(format!(
+                "{self} has an unfinished restore, which cannot end while it is fenced; keep clients away from it, run \
+                 `nokv replication stop` and `nokv restore --abort` there, and then repeat this command"
+            ));
+        }
         if self.is_restoring {
             return refuse(format!(
                 "{self} cannot become a standby during a restore; finish it, or run `nokv restore --abort`"

@@ -78,6 +78,34 @@ async fn an_unfinished_restore_is_passed_and_its_range_is_copied_when_it_opens()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_primary_that_is_fenced_during_a_restore_is_told_how_to_rejoin() {
+    let backups = TempDir::new().unwrap();
+    let (east, west) = (with_location(&backups), Cluster::start(&[]));
+    let replicator = spawn(&east.with(&west, "start"));
+    east.client.put("old/1", "1").await.unwrap();
+    let id = &json(&east.command("backup create --hold-for 1h"))["id"];
+    east.client.put("old/2", "2").await.unwrap();
+    does(&east.command("backup create --incremental"));
+    let mut files = std::fs::read_dir(backups.path().join(format!("backups/{id}/data"))).unwrap();
+    std::fs::write(files.next().unwrap().unwrap().path(), "damaged").unwrap();
+    west.catches_up_with(&east).await;
+    drop(replicator);
+    assert_eq!(east.node.run(&["restore", "--prefix", "old/", "--as", "copy/"]).0, 3);
+    does(&west.command("replication promote --accept-loss"));
+    assert_eq!(east.status()["state"], "fenced");
+
+    let rejoin = west.with(&east, "rejoin --accept-loss --no-save");
+    for command in [rejoin.clone(), east.command("restore --abort"), east.command("restore --resume")] {
+        refuses(&command, "nokv replication stop");
+    }
+    for command in [east.command("replication stop"), east.command("restore --abort"), rejoin] {
+        does(&command);
+    }
+    let _replicator = spawn(&west.with(&east, "run"));
+    east.catches_up_with(&west).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_restore_waits_for_a_semi_synchronous_standby_or_ends_unconfirmed() {
     let backups = TempDir::new().unwrap();
     let (east, west) = (with_location(&backups), Cluster::start(&[]));

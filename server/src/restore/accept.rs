@@ -61,9 +61,15 @@ impl<E: Engine> Call<E> {
         let (request_id, source) = (self.request_id, self.request.source.clone().unwrap_or_default());
         let read = self.cluster.placement.with_state(move |state, _| {
             let own = state.jobs().rfind(|job| job.kind() == Kind::Restore && job.request_id == request_id);
-            (state.restore().clone(), state.is_restoring(), own.map(|job| job.object_id))
+            (state.restore().clone(), state.is_restoring(), own.map(|job| job.object_id), state.replication().fenced)
         });
-        let (stored, is_unfinished, own) = read.await?;
+        let (stored, is_unfinished, own, is_fenced) = read.await?;
+        if is_fenced && own.is_none() && matches!(stored.phase(), Phase::Writing | Phase::Removing) {
+            return refused(
+                "this cluster is fenced, so its restore can be neither continued nor aborted; keep clients away, run \
+                 `nokv replication stop` here, and then repeat this command",
+            );
+        }
         let known = Some(self.request.id).filter(|&id| id != 0).or(own);
         if known.is_some_and(|id| id != stored.id) {
             return refused("another restore has begun since");

@@ -206,6 +206,16 @@ fn a_stale_record_or_a_stopped_store_refuses_the_upgrade_and_closes_no_directory
 }
 
 #[test]
+fn finishing_does_not_succeed_without_effect_before_a_restarted_store_has_registered() {
+    let (mut world, only) = (World::new(OLD, false, None), StoreId(1));
+    assert_eq!(world.finish(), Ok(OLD));
+    world.restart(only, Some(NEW));
+    assert_eq!(world.finish(), Err(UpgradeRefusal::Unregistered(only)));
+    assert!(world.join(only, NEW));
+    assert_eq!(world.finish(), Ok(NEW));
+}
+
+#[test]
 fn a_new_cluster_starts_at_its_release_unless_a_first_member_is_older() {
     assert_eq!(World::new(NEW, false, None).state.cluster_version(), NEW);
     for (member, is_automatic) in [(NEW, true), (OLD, false)] {

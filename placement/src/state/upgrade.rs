@@ -34,14 +34,21 @@ pub enum UpgradeRefusal {
          store's node, then run `nokv cluster upgrade finish` again"
     )]
     Interrupted(StoreId),
+    /// That store has just been restarted with a newer release. Finish the upgrade again.
+    #[error("store {0} has not registered its new release yet: wait a few seconds, then run the command again")]
+    Unregistered(StoreId),
 }
 
 impl UpgradeRefusal {
     /// This refusal, when it comes after stores were told to close their directories.
     #[must_use]
     pub fn after_fencing(self) -> Self {
-        let (Self::Older { store, .. } | Self::Unconfirmed(store) | Self::Interrupted(store)) = self;
-        Self::Interrupted(store)
+        match self {
+            Self::Older { store, .. }
+            | Self::Unconfirmed(store)
+            | Self::Interrupted(store)
+            | Self::Unregistered(store) => Self::Interrupted(store),
+        }
     }
 }
 
@@ -148,7 +155,9 @@ impl State {
         let registered = |store: &StoreId| self.store(*store).map(|record| Version::of_field(&record.store.version));
         let target = participants.iter().filter_map(registered).fold(self.cluster_version(), Version::max);
         if target == self.cluster_version() {
-            return Ok(target);
+            // A node serves before it has registered, so its record may still have the previous release.
+            let ahead = participants.into_iter().find(|store| confirmed.get(store).is_some_and(|live| *live > target));
+            return ahead.map_or(Ok(target), |store| Err(UpgradeRefusal::Unregistered(store)));
         }
         for store in participants {
             let runs = registered(&store).zip(confirmed.get(&store)).map(|(record, live)| record.min(*live));

@@ -57,6 +57,7 @@
 //! `src/errors/` has the error codes, and how each protocol carries them.
 //! `src/history.rs` decides whether a position is in a cluster's past.
 //! `src/jobs.rs` names the kinds and states of jobs.
+//! `src/restore.rs` says whether a restore is unfinished.
 //! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
 //! `src/version.rs` has the releases, and the table of features that the cluster version gates.
 //! `src/view.rs` reads the states in placement's view.
@@ -94,6 +95,7 @@ pub mod history;
 #[cfg(feature = "grpc")]
 #[doc(hidden)]
 pub mod jobs;
+mod restore;
 mod tiny_kv_calls;
 pub mod version;
 #[cfg(feature = "grpc")]

@@ -32,7 +32,7 @@ impl State {
     /// True while a restore is unfinished.
     #[doc(hidden)]
     pub fn is_restoring(&self) -> bool {
-        self.restore.id != 0 && !matches!(self.restore.phase(), Phase::Done | Phase::Aborted)
+        self.restore.is_unfinished()
     }
 
     /// The digest of a restore's plan after a recovery, which may have lost files that count as written.

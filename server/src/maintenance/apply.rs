@@ -12,7 +12,6 @@ use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
-use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::{
     ChangeRecoveryResponse, GetNewestCommitRequest, GetReplicationRequest, Job, RecoveryRange, RecoveryStep,
     ShowRestoreRequest, StoreReport,
@@ -79,7 +78,7 @@ impl Cluster for Calls<'_> {
             RestoreClient::new(leader.channel()).show(ShowRestoreRequest { cluster_id: leader.cluster_id }).await
         });
         let job = asked.await.map_err(|status| status.message().to_owned())?;
-        Ok(job.id != 0 && !matches!(job.phase(), Phase::Done | Phase::Aborted))
+        Ok(job.is_unfinished())
     }
 
     async fn pause(&self) {

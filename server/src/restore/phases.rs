@@ -48,7 +48,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
 
     /// True if the stored job is neither done nor aborted.
     pub fn is_unfinished(&self) -> bool {
-        self.job.id != 0 && !matches!(self.job.phase(), Phase::Done | Phase::Aborted)
+        self.job.is_unfinished()
     }
 
     /// Stores a new job, which needs its id, location and mappings. Changes nothing if its ranges are not empty.

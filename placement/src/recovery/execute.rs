@@ -40,6 +40,7 @@ pub trait Cluster {
     /// All regions in placement's map, which must accept the recovered ones as newer.
     async fn placement_regions(&self) -> Result<Vec<Region>, Self::Error>;
     /// False if placement has no unfinished restore.
+    #[doc(hidden)]
     async fn may_be_restoring(&self) -> Result<bool, Self::Error> {
         Ok(true)
     }

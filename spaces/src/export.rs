@@ -56,6 +56,10 @@ pub struct ExportEncoder {
 }
 
 impl ExportEncoder {
+    /// The size of the largest value.
+    #[doc(hidden)]
+    pub const VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX;
+
     /// Appends the header.
     pub fn begin(out: &mut Vec<u8>) -> Self {
         Self::with_header(HEADER, out)

@@ -15,8 +15,8 @@ use crate::metadata;
 use crate::names::{self, Names, Shown};
 use crate::site::Side;
 
-/// The largest value of an export. Stores accept larger ones, which are saved in several parts.
-const PART_BYTES: usize = 4 << 20;
+/// Stores accept larger values than an export does. Those are saved in several parts.
+const PART_BYTES: usize = ExportEncoder::VALUE_BYTES_MAX;
 
 /// The last change of a key on a former primary. Keys and values are in their stored form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

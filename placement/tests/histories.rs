@@ -118,7 +118,8 @@ fn a_recovery_and_old_disks_void_the_progress_of_a_restore() {
             cluster.recover();
         }
         cluster.elect(9);
-        assert_eq!(cluster.state.restore().plan, State::RESTORE_PROGRESS_LOST, "rewound: {is_rewound}");
+        let job = cluster.state.restore();
+        assert_eq!((job.recoveries, job.plan), (1, 0), "rewound: {is_rewound}");
     }
 }
 

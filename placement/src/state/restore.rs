@@ -35,14 +35,12 @@ impl State {
         self.restore.is_unfinished()
     }
 
-    /// The digest of a restore's plan after a recovery, which may have lost files that count as written.
-    #[doc(hidden)]
-    pub const RESTORE_PROGRESS_LOST: u64 = u64::MAX;
-
     /// Keeps a restore that is writing from going on where it was: its coordinator aborts it.
     pub(super) fn doubt_restore(&mut self, batch: &mut WriteBatch) {
         if self.restore.phase() == Phase::Writing {
-            self.restore.plan = Self::RESTORE_PROGRESS_LOST;
+            self.restore.recoveries += 1;
+            // A leader of release 0.3 does not know that count. Without the digest it writes all files again.
+            self.restore.plan = 0;
             Records(batch).restore(&self.restore);
         }
     }

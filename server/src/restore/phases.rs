@@ -7,7 +7,6 @@ use futures_util::{StreamExt as _, stream};
 use nokv_backup::ClusterMetadata;
 use nokv_engine::ShownKey;
 use nokv_engine::failpoint::{self, RESTORE_WITHOUT_FENCE};
-use nokv_placement::state::State;
 use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_source::Scope;
@@ -120,7 +119,7 @@ impl<'a, C: Cluster> Restore<'a, C> {
         cluster.advance_clock(self.job.timestamp).await?;
         self.everywhere(Step::Mark).await?;
         // Only after the marks, which are refused in a range that this restore has opened to clients.
-        if self.job.plan == State::RESTORE_PROGRESS_LOST {
+        if self.job.recoveries > 0 {
             return self.enter(Phase::Removing).await;
         }
         let tasks = plan.tasks(&self.job.mappings);

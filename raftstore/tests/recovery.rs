@@ -162,7 +162,7 @@ impl Running {
 
     fn rewrite(&self, id: u64, epoch: RegionEpoch, regions: &[Region]) -> Result<(), RecoveryError> {
         let (epoch, regions) = (Some(epoch), regions.into());
-        self.step(id, Action::Rewrite(Rewrite { epoch, regions, term: LEAP, timestamp: 70, ends_restores: false }))
+        self.step(id, Action::Rewrite(Rewrite { epoch, regions, term: LEAP, timestamp: 70, unfinished_restore: None }))
     }
 
     fn replica(&self, id: u64) -> ReplicaReport {
@@ -222,17 +222,20 @@ fn a_log_is_applied_through_its_own_removal_and_a_split() {
 }
 
 #[test]
-fn the_marks_of_a_restore_that_has_ended_are_removed() {
-    let restore = Instruction::of_range(Step::Begin, 7, 90, KeyRange::new(b"x", b""));
-    let disk = Disk::new(vec![(region(1, ("", ""), 1), vec![write(1, &restore.batch())])]);
-    let store = disk.start();
-    store.retire(1).unwrap();
-    store.apply_log(1).unwrap();
-    let regions = vec![alone(1, ("", ""))];
-    let rewrite = Rewrite { epoch: Some(epoch(1, 1)), regions, term: LEAP, timestamp: 70, ends_restores: true };
-    store.step(1, Action::Rewrite(rewrite)).unwrap();
-    let marks = RegionMarks::load(&disk.data.view(), RegionId(1)).unwrap();
-    assert_eq!((marks.restoring.len(), marks.finished), (0, 7));
+fn only_the_marks_of_the_unfinished_restore_stay() {
+    let (open, closed) = ((0, 7), (1, 0));
+    for (id, expected) in [(0, open), (4, open), (5, closed), (7, closed), (8, open)] {
+        let restore = Instruction::of_range(Step::Begin, 7, 90, KeyRange::new(b"x", b""));
+        let disk = Disk::new(vec![(region(1, ("", ""), 1), vec![write(1, &restore.batch())])]);
+        let store = disk.start();
+        store.retire(1).unwrap();
+        store.apply_log(1).unwrap();
+        let (regions, unfinished_restore) = (vec![alone(1, ("", ""))], Some(id));
+        let rewrite = Rewrite { epoch: Some(epoch(1, 1)), regions, term: LEAP, timestamp: 70, unfinished_restore };
+        store.step(1, Action::Rewrite(rewrite)).unwrap();
+        let marks = RegionMarks::load(&disk.data.view(), RegionId(1)).unwrap();
+        assert_eq!((marks.restoring.len(), marks.finished), expected, "unfinished: {id}");
+    }
 }
 
 /// Region 1 takes region 2 over, whose log on this store has an overruled entry in place of the last two.

@@ -39,10 +39,10 @@ pub trait Cluster {
     async fn timestamp(&self) -> Result<u64, Self::Error>;
     /// All regions in placement's map, which must accept the recovered ones as newer.
     async fn placement_regions(&self) -> Result<Vec<Region>, Self::Error>;
-    /// False if placement has no unfinished restore.
+    /// The id of placement's unfinished restore, or 0 if there is none; `None` if that is unknown.
     #[doc(hidden)]
-    async fn may_be_restoring(&self) -> Result<bool, Self::Error> {
-        Ok(true)
+    async fn unfinished_restore(&self) -> Result<Option<u64>, Self::Error> {
+        Ok(None)
     }
     /// Waits for about a second.
     async fn pause(&self);
@@ -212,7 +212,7 @@ impl<C: Cluster> Round<'_, C> {
 
     async fn rewrite(&self, kept: Vec<Kept<'_>>) -> Result<(), Failure<C>> {
         let start = self.start().await?;
-        let ends_restores = !self.cluster.may_be_restoring().await.map_err(RecoverError::Call)?;
+        let unfinished_restore = self.cluster.unfinished_restore().await.map_err(RecoverError::Call)?;
         for (Replica { store, region: old, .. }, ranges) in kept {
             let is_taken = self.survey.healthy.contains_key(&old.id)
                 || self.survey.records(old.id).any(|replica| replica.is(State::Merged));
@@ -222,7 +222,7 @@ impl<C: Cluster> Round<'_, C> {
                 regions.push(self.region(id, range, store, &start).await?);
             }
             let (epoch, term, timestamp) = (old.region_epoch, start.term, start.timestamp);
-            let rewrite = Rewrite { epoch, regions, term, timestamp, ends_restores };
+            let rewrite = Rewrite { epoch, regions, term, timestamp, unfinished_restore };
             self.step(store, old.id, Action::Rewrite(rewrite)).await?;
         }
         Ok(())

@@ -12,6 +12,9 @@ use crate::marks::{RegionMarks, StandbyMark, intersection};
 use crate::records::{ApplyRecord, Liveness, RegionRecord, delete_applied, encode_hard_state};
 use crate::{RegionExt as _, StoreError};
 
+/// A restore marks ranges with its id, and in later phases with the next two numbers.
+const IDS_PER_RESTORE: u64 = 3;
+
 /// The regions that take the place of a replica, or of none.
 pub(super) struct Rewrite<'a> {
     pub(super) old: Option<&'a Region>,
@@ -21,8 +24,8 @@ pub(super) struct Rewrite<'a> {
     pub(super) timestamp: Option<u64>,
     /// The mark of an empty region: on a standby it must refuse writes, as the others do.
     pub(super) standby: StandbyMark,
-    /// Whether the ranges that the old replica takes to be under restore are opened.
-    pub(super) ends_restores: bool,
+    /// The only restore whose ranges stay closed, or 0 for none; `None` = all marks stay.
+    pub(super) unfinished_restore: Option<u64>,
 }
 
 impl Rewrite<'_> {
@@ -68,9 +71,11 @@ impl Rewrite<'_> {
             }
             self.trim(old, &view, &mut batch.data)?;
         }
-        if self.ends_restores {
-            let ended = std::mem::take(&mut marks.restoring);
-            marks.finished = ended.iter().map(|mark| mark.restore).fold(marks.finished, u64::max);
+        if let Some(id) = self.unfinished_restore {
+            let kept = id..id.saturating_add(IDS_PER_RESTORE);
+            let ended = marks.restoring.iter().map(|mark| mark.restore).filter(|restore| !kept.contains(restore));
+            marks.finished = ended.fold(marks.finished, u64::max);
+            marks.restoring.retain(|mark| kept.contains(&mark.restore));
         }
         // Commits may be missing, so backups and feeds must not continue from what they have.
         marks.history = self.timestamp.map_or(marks.history, |timestamp| timestamp.max(marks.history + 1));

@@ -230,7 +230,7 @@ impl<E: Engine> Step<'_, E> {
             term: step.term,
             timestamp: Some(step.timestamp),
             standby: Default::default(),
-            ends_restores: step.ends_restores,
+            unfinished_restore: step.unfinished_restore,
         };
         rewrite.check(&self.engine.view(), self.store.context().delegates.store(), self.region)?;
         self.write(&rewrite, retirement.peer_floor)
@@ -249,7 +249,7 @@ impl<E: Engine> Step<'_, E> {
             term: step.term,
             timestamp: Some(step.timestamp),
             standby,
-            ends_restores: false,
+            unfinished_restore: None,
         };
         rewrite.check(&self.engine.view(), delegates.store(), self.region)?;
         let admit =

@@ -48,7 +48,7 @@ pub fn recover_stopped(
         term: term + LEAP,
         timestamp: None,
         standby: Default::default(),
-        ends_restores: false,
+        unfinished_restore: None,
     };
     rewrite.write(engine, log, WriteBatch::new())?;
     Ok(new)

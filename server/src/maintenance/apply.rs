@@ -73,12 +73,12 @@ impl Cluster for Calls<'_> {
         placement_regions(&self.situation.coordinator.link).await.map_err(|status| status.message().to_owned())
     }
 
-    async fn may_be_restoring(&self) -> Result<bool, String> {
+    async fn unfinished_restore(&self) -> Result<Option<u64>, String> {
         let asked = self.situation.coordinator.link.ask(|leader| async move {
             RestoreClient::new(leader.channel()).show(ShowRestoreRequest { cluster_id: leader.cluster_id }).await
         });
         let job = asked.await.map_err(|status| status.message().to_owned())?;
-        Ok(job.is_unfinished())
+        Ok(Some(if job.is_unfinished() { job.id } else { 0 }))
     }
 
     async fn pause(&self) {

@@ -150,6 +150,9 @@ impl Changes {
         }
         match job.phase() {
             _ if (id, phase) == self.restore => {}
+            Phase::Done if job.recoveries > 0 => {
+                self.pending.push(kind.warning(format!("{} ended after a recovery; keys may be missing", restore())));
+            }
             Phase::Done => self.pending.push(kind.event(format!("{} finished", restore()))),
             Phase::Aborted => self.pending.push(kind.warning(format!("{} was aborted", restore()))),
             _ => {}

@@ -107,19 +107,22 @@ fn a_position_is_accepted_exactly_if_its_commits_are_there() {
 
 #[test]
 fn a_recovery_and_old_disks_void_the_progress_of_a_restore() {
-    for is_rewound in [false, true] {
-        let mut cluster = Cluster::new(Version::CURRENT);
-        let job = RestoreJob { id: 5, phase: Phase::Writing.into(), plan: 1, ..Default::default() };
-        let change = RestoreChange::Job(Box::new([RestoreJob::default(), job]));
-        cluster.state.change_restore(change, &mut cluster.disk).unwrap();
-        if is_rewound {
-            cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
-        } else {
-            cluster.recover();
+    let voided = [Phase::Writing, Phase::Opening, Phase::Removing, Phase::Releasing];
+    for phase in voided.into_iter().chain([Phase::Checking, Phase::Done, Phase::Aborted]) {
+        for is_rewound in [false, true] {
+            let mut cluster = Cluster::new(Version::CURRENT);
+            let job = RestoreJob { id: 5, phase: phase.into(), plan: 1, ..Default::default() };
+            let change = RestoreChange::Job(Box::new([RestoreJob::default(), job]));
+            cluster.state.change_restore(change, &mut cluster.disk).unwrap();
+            if is_rewound {
+                cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
+            } else {
+                cluster.recover();
+            }
+            cluster.elect(9);
+            let (job, expected) = (cluster.state.restore(), if voided.contains(&phase) { (1, 0) } else { (0, 1) });
+            assert_eq!((job.recoveries, job.plan), expected, "{phase:?}, rewound: {is_rewound}");
         }
-        cluster.elect(9);
-        let job = cluster.state.restore();
-        assert_eq!((job.recoveries, job.plan), (1, 0), "rewound: {is_rewound}");
     }
 }
 

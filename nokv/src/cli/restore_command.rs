@@ -38,6 +38,7 @@ const UNFINISHED: &str = "the restore is unfinished, and its keys stay closed to
 const INTERRUPTED: &str = "see `nokv restore --status`: the keys of an unfinished restore stay closed to clients until \
                            `nokv restore --resume` or `nokv restore --abort`";
 const ABORTED: &str = "the restored keys were removed; run the restore again to get them";
+const RECOVERED: &str = "the cluster was recovered during the restore, so keys may be missing";
 const NO_PREVIEW: &str = "release 0.3 has no preview; to restore without one, use --yes, and neither --dry-run nor \
                           --history";
 const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; start them in a location of this \
@@ -144,6 +145,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
     })??;
     if job.phase() == Phase::Aborted && !(args.abort || args.status) {
         return Err(Failure::refused("the restore was aborted").after_change(ABORTED));
+    }
+    if may_lack_keys(&job) && !args.status {
+        let advice = "the restored keys are open to clients; restore the backup again, under another name or into a \
+                      new cluster";
+        return Err(Failure::refused(RECOVERED).after_change(advice));
     }
     // A leader of release 0.3 does not look for a key first.
     if args.prefix.is_some() && job.records == 0 {
@@ -334,12 +340,17 @@ fn is_over(job: &RestoreJob) -> bool {
     job.preview.is_some() || matches!(job.phase(), Phase::Done | Phase::Aborted)
 }
 
+fn may_lack_keys(job: &RestoreJob) -> bool {
+    job.phase() == Phase::Done && job.recoveries > 0
+}
+
 fn state(job: &RestoreJob) -> &'static str {
     match job.phase() {
         _ if job.id == 0 => "none",
         Phase::Checking => "checking",
         Phase::Writing => "writing",
         Phase::Opening => "opening",
+        _ if may_lack_keys(job) => "incomplete",
         Phase::Done => "done",
         Phase::Removing | Phase::Releasing => "aborting",
         Phase::Aborted => "aborted",
@@ -365,6 +376,7 @@ fn describe(job: &RestoreJob) -> String {
     let progress = format!("files: {files_done} of {files} ({size} uncompressed), records: {records}");
     match job.phase() {
         _ if job.id == 0 => "this cluster has run no restore".to_owned(),
+        _ if may_lack_keys(job) => format!("the restore of {what} has ended, but {RECOVERED}"),
         Phase::Done => format!("restored {what}\n{}\n{progress}", moments(job)),
         Phase::Aborted => format!("aborted the restore of {what}"),
         _ => format!("the restore of {what} is unfinished ({})\n{progress}", state(job)),

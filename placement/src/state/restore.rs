@@ -35,9 +35,10 @@ impl State {
         self.restore.is_unfinished()
     }
 
-    /// Keeps a restore that is writing from going on where it was: its coordinator aborts it.
+    /// Keeps a restore that has begun to write from going on where it was: its coordinator must begin the phase again.
+    /// One that is still writing is then aborted. One that is opening its ranges cannot be, and reports the count.
     pub(super) fn doubt_restore(&mut self, batch: &mut WriteBatch) {
-        if self.restore.phase() == Phase::Writing {
+        if self.is_restoring() && self.restore.phase() != Phase::Checking {
             self.restore.recoveries += 1;
             // A leader of release 0.3 does not know that count. Without the digest it writes all files again.
             self.restore.plan = 0;

@@ -132,6 +132,10 @@ impl<E: Engine> RestoreService<E> {
         match run.await {
             Ok(()) => context.succeeded(),
             Err(error @ RestoreError::Unavailable(_)) => return Err(error.into()),
+            // A recovery has changed the stored restore, so this attempt could not store its own.
+            Err(_) if cluster.placement.read_state(|state| state.restore().recoveries)? != stored.recoveries => {
+                return Err(Status::unavailable("the cluster was recovered during the restore"));
+            }
             Err(error) => context.failed(&self.explain(&cluster, error).await),
         }
         Ok(match cluster.placement.read_state(|state| state.restore().phase())? {

@@ -260,18 +260,22 @@ pub fn mark_examples() -> Vec<Vec<u8>> {
         .map(|step| Instruction::of_range(step, 7, 90, KeyRange::new(b"c", b"x")));
     let standby = [Step::MarkOpen, Step::MarkStandby, Step::Copy].map(|step| Instruction::of_standby(step, 2, 90));
     let sync = Instruction { after_ts: 60, ..Instruction::of_standby(Step::Sync, 2, 90) };
-    let entries = restore.into_iter().chain(standby).chain([sync]).map(|it| it.batch().as_slice().to_vec());
+    let replace = Instruction { after_ts: 60, ..Instruction::of_range(Step::Replace, 7, 90, KeyRange::ALL) };
+    let entries = restore.into_iter().chain(standby).chain([sync, replace]).map(|it| it.batch().as_slice().to_vec());
     entries.chain(mark_states().iter().map(MarksRecord::encode)).collect()
 }
 
-fn mark_states() -> [MarksRecord; 4] {
+fn mark_states() -> [MarksRecord; 5] {
     let restoring = vec![RestoreMark { restore: 7, start: "a".into(), end: "m".into() }];
     let skipped = [(40, 50), (0, 0), (0, 0), (0, 0)];
     let standby = StandbyMark { epoch: 2, state: StandbyState::Standby, opened_at: 9, copied_at: 30, skipped };
     let closed = MarksRecord::from(RegionMarks { history: 20, finished: 3, restoring, ..RegionMarks::default() });
     let hide = Instruction::of_range(Step::Hide, 7, 0, KeyRange::new(b"a", b"f"));
     let hidden = closed.after(&hide, KeyRange::ALL).ok().flatten().expect("the range is marked by this restore");
-    [MarksRecord::default(), closed, hidden, RegionMarks { history: 50, standby, ..RegionMarks::default() }.into()]
+    let erase = Instruction::of_range(Step::Erase, 0, 30, KeyRange::new(b"n", b"p"));
+    let erased = hidden.after(&erase, KeyRange::ALL).ok().flatten().expect("the range is open");
+    let standby = MarksRecord::from(RegionMarks { history: 50, standby, ..RegionMarks::default() });
+    [MarksRecord::default(), closed, hidden, erased, standby]
 }
 
 /// A region with two members.

@@ -61,7 +61,7 @@
 //! | `shrinking` | how deletions reach such a store; with `peer/room.rs` |
 //! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
 //! | `idle` | raising it for all idle regions of a store at once |
-//! | [`marks`] | history numbers, restores and standbys: `instruction`, `standby`, `table`; see `apply/write.rs` |
+//! | [`marks`] | histories, restores and standbys: `instruction`, `floors`, `standby`, `table`; see `apply/write.rs` |
 //! | `cluster_version` | the cluster version, which gates new kinds of entries |
 //! | [`digest`](digest()) | one number for a replica's bytes |
 //! | [`digests`] | read views at the same log entry on all replicas, for the consistency check |

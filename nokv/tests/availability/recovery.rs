@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nokv_client::{Client, Options, PlacementLeader, PlacementLink, Timestamp};
-use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context};
+use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context, UnsafeDestroyRangeRequest};
 use nokv_proto::pdpb::{AllocIdRequest, GetRegionRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::{Value, json};
@@ -186,6 +186,38 @@ fn one_node_of_three_is_recovered_and_the_lost_ones_are_stopped_when_they_return
     cluster.until_healthy();
     cluster.kill(3);
     assert_eq!(KEYS.map(|key| get(&cluster, key)), ["after"; 4]);
+}
+
+#[test]
+fn reads_from_before_a_restore_or_a_range_deletion_stay_refused() {
+    let (backups, runtime) = (tempfile::TempDir::new().unwrap(), Runtime::new().unwrap());
+    let mut cluster = start(&["--backup-location", &format!("file://{}", backups.path().display())]);
+    KEYS.iter().for_each(|key| put(&cluster, key, "before"));
+    try_run(&cluster, 2, "backup create").unwrap();
+    let at = until("a write", || try_run(&cluster, 1, "put plum newer"))["commit_ts"].as_u64().unwrap();
+    until("a deletion", || try_run(&cluster, 1, "delete plum"));
+    try_run(&cluster, 1, "restore --prefix plum").unwrap();
+    until("a range deletion", || {
+        for store in 1..=3 {
+            let request = UnsafeDestroyRangeRequest { start_key: "k".into(), end_key: "l".into(), context: None };
+            let mut client =
+                runtime.block_on(TikvClient::connect(format!("http://{}", cluster.node(store).proxy.address))).unwrap();
+            runtime.block_on(client.unsafe_destroy_range(request)).map_err(|status| status.to_string())?;
+        }
+        if get(&cluster, "kiwi").is_empty() { Ok(()) } else { Err("the key exists".to_owned()) }
+    });
+    until_replicated(&cluster);
+    (1..=3).for_each(|store| cluster.kill(store));
+    recover_placement(&cluster, 3, "--lost 1,2 --lost-are-off").unwrap();
+    cluster.start(3);
+    let [plan, export] = ["plan.json", "export"].map(|name| cluster.path(name).display().to_string());
+    until("a plan", || try_run(&cluster, 2, &format!("recover plan --out {plan}")));
+    try_run(&cluster, 2, &format!("recover apply {plan} --lost-are-off")).unwrap();
+
+    assert_eq!(get(&cluster, "plum"), "before");
+    assert_refused(try_run(&cluster, 1, &format!("get plum --at {at}")), "snapshot_too_old");
+    assert_refused(try_run(&cluster, 1, &format!("export {export} --prefix k --at {at}")), "snapshot_too_old");
+    try_run(&cluster, 1, &format!("export {export} --prefix a --at {at}")).unwrap();
 }
 
 #[test]

@@ -2,10 +2,12 @@
 //! A refusal has exit code 1, and leaves old versions, names and the log as they were.
 
 use nokv_client::{Client, ErrorCode, Options};
+use nokv_proto::kvrpcpb::UnsafeDestroyRangeRequest;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_step_request::Step;
 use nokv_proto::nokvpb::{RestoreRange, RestoreStepRequest, ShowRestoreRequest};
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 
 use super::jobs::{does, put, until_logged, words};
@@ -140,8 +142,37 @@ async fn a_read_from_before_a_restore_is_refused_in_its_range() {
         assert_eq!(node.does(&words("scan")).lines().count(), 2);
     };
     check(&node);
+    // More range deletions than a region keeps apart, and then one of the restored range.
+    let mut store = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    for key in (0..40).map(|number| format!("s{number:02}")).chain(["p/".to_owned()]) {
+        client.put(format!("{key}a"), "doomed").await.unwrap();
+        let (start_key, end_key) = (key.clone().into(), format!("{key}z").into());
+        let request = UnsafeDestroyRangeRequest { start_key, end_key, context: None };
+        assert_eq!(store.unsafe_destroy_range(request).await.unwrap().into_inner(), Default::default());
+    }
+    put(&node, "p/n");
+    check(&node);
     node.stop();
     check(&start());
+}
+
+#[test]
+fn after_a_whole_restore_only_the_backups_history_can_be_read() {
+    let (dirs, s3) = ([(); 3].map(|()| TempDir::new().unwrap()), S3::start());
+    let [old, new, with_snapshot] = [0, 1, 2].map(|at| s3.node(dirs[at].path()));
+    put(&old, "k");
+    let snapshot = does(&with_snapshot, "snapshot create empty")["timestamp"].clone();
+    let moment = does(&old, "backup create")["id"].clone();
+    let newer = does(&old, "put k newer")["commit_ts"].clone();
+    does(&old, "delete k");
+    for (node, before) in [(&old, &newer), (&new, &newer), (&with_snapshot, &snapshot)] {
+        does(node, "restore");
+        for command in ["get k", "scan", "export"] {
+            refuses(node, &format!("{command} --at {before}"), "before their restore");
+        }
+        assert_eq!(node.does(&words("get k")), "value\n");
+    }
+    assert_eq!(new.does(&words(&format!("get k --at {moment}"))), "value\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -45,12 +45,18 @@ pub enum Step {
     HideRaw = 14,
     /// Ends the restore's hiding: copies wait until the range opens.
     Seal = 15,
+    /// As [`Step::Begin`], and reads between `after_ts` and its timestamp are refused from then on.
+    Replace = 16,
 }
 
 impl Step {
-    /// True for the steps that need `Feature::RangeHistory`.
+    /// True for the steps that begin to record spans. They and [`Step::Replace`] need `Feature::RangeHistory`.
     pub(super) fn records_ranges(self) -> bool {
         matches!(self, Step::Erase | Step::Close | Step::Hide | Step::HideRaw | Step::Seal)
+    }
+
+    fn has_after_ts(self) -> bool {
+        matches!(self, Step::Sync | Step::Replace)
     }
 
     /// True if the step leaves every history number as it is, and so needs no timestamp.
@@ -60,7 +66,7 @@ impl Step {
     }
 }
 
-const STEPS: [Step; 15] = [
+const STEPS: [Step; 16] = [
     Step::DeleteRange,
     Step::Begin,
     Step::Write,
@@ -76,6 +82,7 @@ const STEPS: [Step; 15] = [
     Step::Hide,
     Step::HideRaw,
     Step::Seal,
+    Step::Replace,
 ];
 
 /// What an entry does to a region's [`RegionMarks`].
@@ -89,7 +96,7 @@ pub struct Instruction<'a> {
     pub timestamp: u64,
     /// Encoded keys within the region.
     pub range: KeyRange<'a>,
-    /// The resolved timestamp of the standby for [`Step::Sync`]; 0 for the other steps.
+    /// The resolved timestamp of the standby for [`Step::Sync`], the restored moment for [`Step::Replace`]; else 0.
     pub after_ts: u64,
 }
 
@@ -111,7 +118,7 @@ impl<'a> Instruction<'a> {
         value.put_u64_le(self.timestamp);
         put_part(&mut value, self.range.start);
         put_part(&mut value, self.range.end);
-        if self.step == Step::Sync {
+        if self.step.has_after_ts() {
             value.put_u64_le(self.after_ts);
         }
         let mut batch = WriteBatch::new();
@@ -127,7 +134,7 @@ impl<'a> Instruction<'a> {
         let step = STEPS.into_iter().find(|s| *s as u8 == tag)?;
         let (restore, timestamp) = (value.try_get_u64_le().ok()?, value.try_get_u64_le().ok()?);
         let range = KeyRange::new(get_part(&mut value)?, get_part(&mut value)?);
-        let after_ts = if step == Step::Sync { value.try_get_u64_le().ok()? } else { 0 };
+        let after_ts = if step.has_after_ts() { value.try_get_u64_le().ok()? } else { 0 };
         value.is_empty().then_some((Self { step, restore, timestamp, range, after_ts }, rest))
     }
 
@@ -139,7 +146,7 @@ impl<'a> Instruction<'a> {
         let is_superseded =
             self.restore <= marks.finished || marks.within(self.range).any(|it| it.restore > self.restore);
         let refuse = |reason: &str| Err(RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 200 });
-        let closes = matches!(self.step, Step::Begin | Step::Close | Step::Hide | Step::HideRaw);
+        let closes = matches!(self.step, Step::Begin | Step::Replace | Step::Close | Step::Hide | Step::HideRaw);
         if closes || matches!(self.step, Step::DeleteRange | Step::Erase | Step::Write) {
             marks.standby.check_open()?;
         }
@@ -167,7 +174,9 @@ impl<'a> Instruction<'a> {
             Step::Erase => {}
             _ if closes && marks.covers(self.restore, self.range) => return Ok(None),
             _ if closes && is_superseded => return refuse("this step of the restore has ended"),
-            Step::Begin | Step::Close | Step::Hide | Step::HideRaw => next.set(self.range, Some(self.restore)),
+            Step::Begin | Step::Replace | Step::Close | Step::Hide | Step::HideRaw => {
+                next.set(self.range, Some(self.restore));
+            }
             Step::Seal => next.finished = marks.finished.max(self.restore),
             Step::Finish => {
                 for own in marks.within(self.range).filter(|mark| mark.restore <= self.restore) {

@@ -7,7 +7,11 @@
 //!
 //! `instruction.rs` has the entries that change it, `standby.rs` the standby mark, `table.rs` its copy in memory.
 //! `record.rs` adds the history numbers of key ranges, which `model_tests.rs` compares with a model.
+//! It also holds the timestamps from which ranges can be read: `floors.rs`, and their model in `floor_tests.rs`.
 
+#[cfg(test)]
+mod floor_tests;
+mod floors;
 mod instruction;
 #[cfg(test)]
 mod model_tests;
@@ -16,7 +20,7 @@ mod standby;
 mod table;
 
 use bytes::{Buf, BufMut, Bytes};
-use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, raft_keys};
+use nokv_engine::{Cf, KeyRange, ReadView, raft_keys};
 use nokv_transport::RegionId;
 
 pub use self::instruction::{Instruction, Step};
@@ -147,7 +151,7 @@ impl RegionMarks {
 
     /// Reads the stored form; `None` if it is corrupt or of a later release.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (_, mut bytes) = record::split_spans(bytes)?;
+        let (_, mut bytes) = record::split_spans(record::split_floors(bytes)?.1)?;
         let standby = match bytes.try_get_u8().ok()? {
             FORMAT => StandbyMark::default(),
             FORMAT_WITH_STANDBY => StandbyMark::decode(&mut bytes).filter(|mark| mark.epoch != 0)?,
@@ -165,10 +169,6 @@ impl RegionMarks {
             });
         }
         Some(Self { history, finished, restoring, standby })
-    }
-
-    pub(crate) fn put(&self, region: RegionId, batch: &mut WriteBatch) {
-        batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &self.encode());
     }
 }
 

@@ -1,19 +1,22 @@
-//! A region's whole record `15`: its marks and, from cluster version 0.4 on, the history numbers of its key ranges.
+//! A region's whole record `15`: its marks and, from cluster version 0.4 on, the spans and floors of its keys.
 //! Only steps that release 0.3 lacks begin to record ranges, so apply never asks for the cluster version.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use nokv_engine::{Cf, KeyRange, ReadView, failpoint, raft_keys};
+use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, failpoint, raft_keys};
 use nokv_transport::RegionId;
 
+use super::floors::Floors;
 use super::{Instruction, RegionMarks, StandbyState, Step};
 use super::{being_restored, get_part, intersection, outside, put_part};
 use crate::{RegionError, StoreError};
 
 /// The spans come first, then the marks in one of the earlier formats.
 const FORMAT_WITH_SPANS: u8 = 3;
+/// The floors come first, then the rest in one of the earlier formats.
+const FORMAT_WITH_FLOORS: u8 = 4;
 /// Beyond this, the spans with the oldest history numbers are joined.
 pub(super) const SPANS_MAX: usize = 32;
 /// A longer bound of a range deletion is recorded as the region's.
@@ -22,6 +25,7 @@ const BOUND_BYTES_MAX: usize = 1_024;
 /// Planted bugs.
 pub(super) const JOIN_WITH_LOWER_HISTORY: &str = "history: joined ranges keep the lower number";
 pub(super) const OPEN_WITHOUT_HISTORY: &str = "history: a restored range keeps its number";
+pub(super) const RECOVER_WITHOUT_FLOORS: &str = "history: a recovery forgets from when ranges are readable";
 
 /// How copies (change feeds, backups and a standby) treat a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,13 +62,17 @@ pub struct Span {
     pub stage: Stage,
 }
 
-/// The marks of a region, and its spans.
+/// The marks of a region, its spans and its floors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MarksRecord {
     pub(super) marks: Arc<RegionMarks>,
     /// They cover all keys in order, and mean nothing beyond the region. If there are none, every key has the region's
     /// history number, and closed ranges are blocked.
     spans: Vec<Span>,
+    /// For all reads: a restore has removed versions, or has written keys under their old commit timestamps.
+    pub(super) restored: Floors,
+    /// For exports: a range deletion has removed versions. Other readers get what is left, as in TiKV.
+    erased: Floors,
 }
 
 impl Stage {
@@ -96,12 +104,12 @@ impl Deref for MarksRecord {
 
 impl From<RegionMarks> for MarksRecord {
     fn from(marks: RegionMarks) -> Self {
-        Self { marks: Arc::new(marks), spans: Vec::new() }
+        Self { marks: Arc::new(marks), spans: Vec::new(), restored: Floors::default(), erased: Floors::default() }
     }
 }
 
 impl MarksRecord {
-    /// With adjacent `spans` in key order.
+    /// With adjacent `spans` in key order, and without floors.
     fn new(marks: RegionMarks, mut spans: Vec<Span>) -> Self {
         // The steps of a replicator concern the whole region, and are skipped if its number is high enough.
         if marks.standby.state == StandbyState::Standby {
@@ -117,12 +125,16 @@ impl MarksRecord {
             is_same
         });
         while spans.len() > SPANS_MAX && join_oldest(&mut spans).is_some() {}
-        Self { marks: Arc::new(marks), spans }
+        Self { spans, ..Self::from(marks) }
     }
 
     pub(crate) fn load(view: &impl ReadView, region: RegionId) -> Result<Self, StoreError> {
         let Some(record) = view.get(Cf::Raft, &raft_keys::marks_key(region.0))? else { return Ok(Self::default()) };
         Self::decode(&record).ok_or(StoreError::Unreadable { region, what: "its history number" })
+    }
+
+    pub(crate) fn put(&self, region: RegionId, batch: &mut WriteBatch) {
+        batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &self.encode());
     }
 
     /// The spans that make up `range`, in key order.
@@ -136,9 +148,19 @@ impl MarksRecord {
         spans
     }
 
-    /// False until a range deletion or a partial restore has given a range a history number of its own.
-    pub fn has_spans(&self) -> bool {
-        !self.spans.is_empty()
+    /// If a restore forbids a read at `version` of the ranges in `region` that it `touches`: from when it is allowed.
+    pub(super) fn restored_after(
+        &self,
+        version: u64,
+        region: KeyRange<'_>,
+        touches: impl Fn(KeyRange<'_>) -> bool,
+    ) -> Option<u64> {
+        self.restored.above(version, region, touches)
+    }
+
+    /// The timestamp of the last range deletion in `range`, if it is above `version`. `range` must lie in the region.
+    pub fn erased_after(&self, version: u64, range: KeyRange<'_>) -> Option<u64> {
+        self.erased.above(version, range, |_| true)
     }
 
     /// The spans of `range` for a copy.
@@ -156,22 +178,45 @@ impl MarksRecord {
     /// # Errors
     /// As [`Instruction::check`].
     pub fn after(&self, instruction: &Instruction<'_>, region: KeyRange<'_>) -> Result<Option<Self>, RegionError> {
-        let (Instruction { step, restore, timestamp, range, .. }, changed) = (*instruction, instruction.check(self)?);
-        let is_plain_write = step == Step::Write || step == Step::Fenced && timestamp == 0;
-        if self.spans.is_empty() && !step.records_ranges() || is_plain_write {
-            return Ok(changed.map(Self::from));
+        let (Instruction { step, restore, timestamp, range, after_ts }, changed) =
+            (*instruction, instruction.check(self)?);
+        if step == Step::Write || step == Step::Fenced && timestamp == 0 {
+            return Ok(None);
         }
         let has_changed = changed.is_some();
         let marks = changed.unwrap_or_else(|| RegionMarks::clone(self));
-        let (mut spans, history) = (self.spans(region), marks.history);
+        let (mut restored, mut erased, history) = (self.restored.clone(), self.erased.clone(), marks.history);
+        match step {
+            Step::Erase if restore == 0 => erased.raise(widened(range), 0, history, region),
+            Step::Erase => restored.raise(range, 0, history, region),
+            Step::Replace if has_changed => restored.raise(range, after_ts, history, region),
+            Step::Finish => {
+                for own in self.within(range).filter(|mark| mark.restore <= restore) {
+                    self.hidden(own.range()).for_each(|span| restored.raise(span.range(), 0, history, region));
+                }
+            }
+            // The standby mark refuses reads below the copy, and later versions are another cluster's.
+            Step::Copy => (restored, erased) = (Floors::default(), Floors::default()),
+            _ => {}
+        }
+        let has_spans = !self.spans.is_empty() || step.records_ranges();
+        let spans = if has_spans { self.spans_after(instruction, region, history, has_changed) } else { Vec::new() };
+        Ok(Some(Self { restored, erased, ..Self::new(marks, spans) }).filter(|next| next != self))
+    }
+
+    /// The parts of `range` in which a partial restore may have written transactional keys.
+    fn hidden(&self, range: KeyRange<'_>) -> impl Iterator<Item = Span> + use<> {
+        self.spans(range).into_iter().filter(|span| matches!(span.stage, Stage::Hidden | Stage::Sealed))
+    }
+
+    /// The spans after an instruction that leaves the region with the number `history`.
+    fn spans_after(&self, of: &Instruction<'_>, region: KeyRange<'_>, history: u64, has_changed: bool) -> Vec<Span> {
+        let (Instruction { step, restore, range, .. }, mut spans) = (*of, self.spans(region));
         let raise = |span: &mut Span| (span.history, span.stage) = (history, span.stage.raised());
         match step {
             Step::Fenced | Step::Copy | Step::Sync => spans.iter_mut().for_each(raise),
-            Step::DeleteRange | Step::Erase => {
-                let [start, end] = [range.start, range.end].map(|it| if it.len() > BOUND_BYTES_MAX { &[] } else { it });
-                update(&mut spans, KeyRange::new(start, end), raise);
-            }
-            Step::Begin if has_changed => {
+            Step::DeleteRange | Step::Erase => update(&mut spans, widened(range), raise),
+            Step::Begin | Step::Replace if has_changed => {
                 update(&mut spans, range, |span| (span.history, span.stage) = (history, Stage::Blocked));
             }
             // A delayed request must not undo the seal.
@@ -186,38 +231,58 @@ impl MarksRecord {
             }
             _ => {}
         }
-        Ok(Some(Self::new(marks, spans)).filter(|next| next != self))
+        spans
+    }
+
+    /// The record after a recovery that leaves the region with `marks`. All keys get their history number.
+    pub(crate) fn recovered(&self, marks: RegionMarks) -> Self {
+        if failpoint::is_on(RECOVER_WITHOUT_FLOORS) {
+            return marks.into();
+        }
+        let mut restored = self.restored.clone();
+        // Without the spans, the end of a restore cannot tell that it has written there.
+        self.hidden(KeyRange::ALL).for_each(|span| restored.raise(span.range(), 0, marks.history, KeyRange::ALL));
+        Self { restored, erased: self.erased.clone(), ..Self::from(marks) }
     }
 
     /// The record of the region that results from merging two, each given with its range.
     pub(crate) fn merged((one, of_one): (&Self, KeyRange<'_>), (other, of_other): (&Self, KeyRange<'_>)) -> Self {
         let marks = RegionMarks::merged((one, of_one), (other, of_other));
+        let restored = Floors::merged((&one.restored, of_one), (&other.restored, of_other));
+        let erased = Floors::merged((&one.erased, of_one), (&other.erased, of_other));
         if one.spans.is_empty() && other.spans.is_empty() {
-            return marks.into();
+            return Self { restored, erased, ..Self::from(marks) };
         }
         let mut spans = [one.spans(of_one), other.spans(of_other)].concat();
         spans.sort_by(|one, other| one.start.cmp(&other.start));
-        Self::new(marks, spans)
+        Self { restored, erased, ..Self::new(marks, spans) }
     }
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        if self.spans.is_empty() {
-            return self.marks.encode();
+        let (mut out, mut spans) = (Vec::new(), Vec::new());
+        if !self.restored.is_empty() || !self.erased.is_empty() {
+            out.push(FORMAT_WITH_FLOORS);
+            self.restored.encode(&mut out);
+            self.erased.encode(&mut out);
         }
-        let (mut out, mut spans) = (vec![FORMAT_WITH_SPANS], Vec::new());
         for span in &self.spans {
             spans.put_u8(span.stage as u8);
             spans.put_u64_le(span.history);
             put_part(&mut spans, &span.end);
         }
-        put_part(&mut out, &spans);
+        if !spans.is_empty() {
+            out.push(FORMAT_WITH_SPANS);
+            put_part(&mut out, &spans);
+        }
         [out, self.marks.encode()].concat()
     }
 
     /// Reads the stored form; `None` if it is corrupt or of a later release.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (mut stored, mut spans, mut start) = (split_spans(bytes)?.0, Vec::new(), Bytes::new());
+        let ([restored, erased], rest) = split_floors(bytes)?;
+        let (restored, erased) = (Floors::decode(restored)?, Floors::decode(erased)?);
+        let (mut stored, mut spans, mut start) = (split_spans(rest)?.0, Vec::new(), Bytes::new());
         while !stored.is_empty() {
             let stage = *STAGES.get(usize::from(stored.try_get_u8().ok()?))?;
             let (history, end) = (stored.try_get_u64_le().ok()?, Bytes::copy_from_slice(get_part(&mut stored)?));
@@ -225,14 +290,27 @@ impl MarksRecord {
             let start = std::mem::replace(&mut start, end.clone());
             spans.push(is_in_order.then_some(Span { start, end, history, stage })?);
         }
-        Some(Self { marks: Arc::new(RegionMarks::decode(bytes)?), spans })
+        Some(Self { marks: Arc::new(RegionMarks::decode(bytes)?), spans, restored, erased })
     }
 }
 
-/// The spans of a stored record, and the rest of it.
+/// The floors of a stored record, and the rest of it.
+pub(super) fn split_floors(bytes: &[u8]) -> Option<([&[u8]; 2], &[u8])> {
+    let Some(mut rest) = bytes.strip_prefix(&[FORMAT_WITH_FLOORS]) else { return Some(([&[], &[]], bytes)) };
+    let floors = [get_part(&mut rest)?, get_part(&mut rest)?];
+    floors.iter().any(|part| !part.is_empty()).then_some((floors, rest))
+}
+
+/// The spans of a stored record without floors, and the rest of it.
 pub(super) fn split_spans(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let Some(mut rest) = bytes.strip_prefix(&[FORMAT_WITH_SPANS]) else { return Some((&[], bytes)) };
     Some((get_part(&mut rest).filter(|spans| !spans.is_empty())?, rest))
+}
+
+/// The range that is recorded for a range deletion.
+fn widened(range: KeyRange<'_>) -> KeyRange<'_> {
+    let [start, end] = [range.start, range.end].map(|it| if it.len() > BOUND_BYTES_MAX { &[] } else { it });
+    KeyRange::new(start, end)
 }
 
 /// Seals a closed span, or opens it at `history`.

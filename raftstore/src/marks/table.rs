@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nokv_engine::{Cf, Engine, KeyRange, ReadView, WriteBatch, raft_keys};
+use nokv_engine::{Engine, KeyRange, ReadView, WriteBatch};
 use nokv_transport::RegionId;
 use parking_lot::RwLock;
 
-use super::{MarksRecord, RegionMarks, Span, Stage, StandbyMark, intersection};
+use super::{MarksRecord, RegionMarks, StandbyMark, intersection};
 use crate::{Raftstore, RegionError, RegionExt as _, RegionView, StoreError};
 
 /// The marks of all regions that have any. It is ahead of the engine by at most the batch being written.
@@ -23,7 +23,7 @@ struct Shared {
     has_seen_restore: AtomicBool,
     /// The same for standby marks.
     has_seen_standby: AtomicBool,
-    /// The highest history number of a restored range. Reads at or above it look nothing up.
+    /// The highest floor that a restore has left. Reads at or above it look nothing up.
     restored_at: AtomicU64,
 }
 
@@ -70,12 +70,10 @@ impl MarksTable {
         if marks.standby.epoch != 0 {
             self.0.has_seen_standby.store(true, Ordering::SeqCst);
         }
-        for span in restored_spans(&marks, KeyRange::ALL) {
-            self.0.restored_at.fetch_max(span.history, Ordering::SeqCst);
-        }
+        self.0.restored_at.fetch_max(marks.restored.highest(), Ordering::SeqCst);
         let mut regions = self.0.regions.write();
         if marks != MarksRecord::default() || regions.contains_key(&region) {
-            batch.put(Cf::Raft, &raft_keys::marks_key(region.0), &marks.encode());
+            marks.put(region, batch);
             regions.insert(region, Arc::new(marks));
         }
     }
@@ -93,18 +91,21 @@ impl<E: Engine> Raftstore<E> {
         table.has_seen_restore().then(|| table.get(region).marks.clone())
     }
 
-    /// The ranges of a view's region that a partial restore has opened after `version`, as of the view.
+    /// If a restore forbids a read at `version` of the ranges that it `touches`: from when it is allowed.
     ///
     /// # Errors
     /// As [`RegionView::marks`].
     #[doc(hidden)]
-    pub fn restored_after(&self, view: &RegionView<E::View>, version: u64) -> Result<Vec<Span>, RegionError> {
+    pub fn restored_after(
+        &self,
+        view: &RegionView<E::View>,
+        version: u64,
+        touches: impl Fn(KeyRange<'_>) -> bool,
+    ) -> Result<Option<u64>, RegionError> {
         if version >= self.delegates().marks().0.restored_at.load(Ordering::SeqCst) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
-        let mut spans = restored_spans(&view.marks_record()?, view.range());
-        spans.retain(|span| span.history > version);
-        Ok(spans)
+        Ok(view.marks_record()?.restored_after(version, view.range(), touches))
     }
 
     /// The latest standby mark of a region. Only apply orders a write against a change of it.
@@ -164,10 +165,6 @@ impl<V: ReadView> RegionView<V> {
             _ => Ok(()),
         }
     }
-}
-
-fn restored_spans(marks: &MarksRecord, range: KeyRange<'_>) -> Vec<Span> {
-    marks.spans(range).into_iter().filter(|span| span.stage == Stage::Restored).collect()
 }
 
 fn unreadable(error: StoreError) -> RegionError {

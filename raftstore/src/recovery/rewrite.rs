@@ -8,7 +8,7 @@ use raft::eraftpb::HardState;
 
 use super::report::last_index;
 use super::{RecoveryError, require};
-use crate::marks::{RegionMarks, StandbyMark, intersection};
+use crate::marks::{MarksRecord, RegionMarks, StandbyMark, intersection};
 use crate::records::{ApplyRecord, Liveness, RegionRecord, delete_applied, encode_hard_state};
 use crate::{RegionExt as _, StoreError};
 
@@ -55,11 +55,11 @@ impl Rewrite<'_> {
     pub(super) fn write(&self, engine: &impl Engine, log: &dyn RaftLog, records: WriteBatch) -> Result<(), StoreError> {
         let view = engine.view();
         let (mut logs, mut batch) = (LogBatch::default(), LogBatch { data: records, ..LogBatch::default() });
-        let mut marks = RegionMarks { standby: self.standby, ..RegionMarks::default() };
+        let mut stored = MarksRecord::from(RegionMarks { standby: self.standby, ..RegionMarks::default() });
         if let Some(old) = self.old {
             let id = old.region_id();
             let apply = ApplyRecord::load(&view, id)?;
-            marks = RegionMarks::load(&view, id)?;
+            stored = MarksRecord::load(&view, id)?;
             // Without a log, new replicas must start from a snapshot.
             ApplyRecord::at(apply.applied_index, apply.applied_term).put(id, &mut logs.data);
             let (first, last) = log.bounds(id.0)?.unwrap_or_default();
@@ -71,6 +71,7 @@ impl Rewrite<'_> {
             }
             self.trim(old, &view, &mut batch.data)?;
         }
+        let mut marks = RegionMarks::clone(&stored);
         if let Some(id) = self.unfinished_restore {
             let kept = id..id.saturating_add(IDS_PER_RESTORE);
             let ended = marks.restoring.iter().map(|mark| mark.restore).filter(|restore| !kept.contains(restore));
@@ -79,6 +80,7 @@ impl Rewrite<'_> {
         }
         // Commits may be missing, so backups and feeds must not continue from what they have.
         marks.history = self.timestamp.map_or(marks.history, |timestamp| timestamp.max(marks.history + 1));
+        let marks = stored.recovered(marks);
         for region in self.regions {
             let id = region.region_id();
             logs.ops.push(state(id, self.term));
@@ -86,7 +88,7 @@ impl Rewrite<'_> {
             if self.old.is_none_or(|old| old.id != region.id) {
                 ApplyRecord::initial().put(id, &mut batch.data);
             }
-            if marks != RegionMarks::default() {
+            if marks != MarksRecord::default() {
                 marks.put(id, &mut batch.data);
             }
         }

@@ -20,12 +20,22 @@ impl<E: Engine> Executor<E> {
         range: KeyRange<'_>,
         ops: &WriteBatch,
     ) -> Result<(), ExecuteError> {
+        self.instruct(context, Instruction::of_range(step, restore, 0, range), ops).await
+    }
+
+    /// The same for a whole instruction.
+    pub(crate) async fn instruct(
+        &self,
+        context: &RequestContext,
+        instruction: Instruction<'_>,
+        ops: &WriteBatch,
+    ) -> Result<(), ExecuteError> {
+        let range = instruction.range;
         let leader = self.admit_if(context, |region| {
             let is_inside = nokv_raftstore::marks::intersection(range, region.range()) == Some(range);
             if is_inside { Ok(()) } else { Err(RegionError::EpochNotMatch { current: vec![region.clone()] }) }
         })?;
         let LeaderRegion { region, term, .. } = leader;
-        let instruction = Instruction::of_range(step, restore, 0, range);
         let held = Box::new(self.charge(ops.encoded_bytes())?);
         let proposal = Proposal { region_id: context.region_id, term, epoch: region.epoch(), batch: ops.clone(), held };
         self.replicate_instructed(instruction, proposal).await

@@ -54,7 +54,7 @@ impl RestoredKeys {
 }
 
 impl<E: Engine> Executor<E> {
-    /// As [`Executor::check_view`], for a client's read. The end of a partial restore is the safe point of its range;
+    /// As [`Executor::check_view`], for a client's read. The floor that a restore leaves is a safe point of its range;
     /// `touches` says whether the read has keys in a range.
     pub(super) fn check_read(
         &self,
@@ -67,8 +67,7 @@ impl<E: Engine> Executor<E> {
         if checked.is_err() || version.is_counter() || !self.max_ts_sync.has_oracle() {
             return Ok(checked);
         }
-        let spans = self.raftstore.restored_after(view, version.0)?;
-        let restored_at = spans.iter().filter(|span| touches(span.range())).map(|span| span.history).max();
+        let restored_at = self.raftstore.restored_after(view, version.0, touches)?;
         Ok(restored_at.map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
     }
 
@@ -94,16 +93,17 @@ impl<E: Engine> Executor<E> {
         if export_ts.is_zero() || version.is_counter() || !self.max_ts_sync.has_oracle() {
             return Ok(Ok(()));
         }
-        let record = view.marks_record()?;
-        // A standby's mark says which versions it lacks.
-        if record.standby.state == StandbyState::Standby {
+        let Some(scanned) = intersection(KeyRange::new(&scan.lower, &scan.upper), view.range()) else {
             return Ok(Ok(()));
-        }
-        // A whole restore or a promotion keeps versions from before it, which a later export may read.
-        let known = if record.has_spans() { version } else { version.max(export_ts) };
-        let scanned = intersection(KeyRange::new(&scan.lower, &scan.upper), view.range());
-        let changed_at = scanned.and_then(|range| record.spans(range).iter().map(|span| span.history).max());
-        Ok(changed_at.filter(|at| *at > known.0).map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
+        };
+        let record = view.marks_record()?;
+        // Recoveries, and range deletions below cluster version 0.4, leave no floor, but end a running export.
+        // A standby's mark says which versions it lacks.
+        let is_standby = record.standby.state == StandbyState::Standby;
+        let changed_at = record.spans(scanned).iter().map(|span| span.history).max();
+        let changed_at = changed_at.filter(|at| !is_standby && *at > export_ts.0);
+        let floor = record.erased_after(version.0, scanned).max(changed_at);
+        Ok(floor.map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
     }
 
     /// `None` if nothing was restored in the region of `view` since the transaction `locks_for` began.

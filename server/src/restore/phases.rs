@@ -199,9 +199,20 @@ impl<'a, C: Cluster> Restore<'a, C> {
     /// Runs a step in all ranges of the job.
     async fn everywhere(&self, step: Step) -> Result<()> {
         for mapping in &self.job.mappings {
-            on_all_stores(self.cluster, step_of(&self.job, step, mapping)).await?;
+            let mut request = step_of(&self.job, step, mapping);
+            if step == Step::Mark && self.job.phase() == Phase::Writing && self.brings_history(mapping)? {
+                request.up_to_ts = self.job.timestamp;
+            }
+            on_all_stores(self.cluster, request).await?;
         }
         Ok(())
+    }
+
+    /// True if timestamps up to the restored moment are to read the backup's history: the whole cluster is restored,
+    /// and has no named snapshot from that time.
+    fn brings_history(&self, mapping: &RestoreMapping) -> Result<bool> {
+        let is_whole = mapping.from.is_empty() && mapping.to.is_empty();
+        Ok(is_whole && self.cluster.named_snapshots()?.keys().all(|at| *at > self.job.timestamp))
     }
 
     /// Checks that the ranges of `job` may be cleared, and that their leaders can read the backup.

@@ -182,7 +182,7 @@ impl<E: Engine> RestoreSteps<E> {
         match part.request.step() {
             Step::Inspect if part.request.phase() == Phase::Opening => self.seal(part).await?,
             Step::Inspect => self.inspect(part, response).await?,
-            Step::Mark => self.propose(part, self.closing_step(part), WriteBatch::new()).await?,
+            Step::Mark => self.mark(part).await?,
             Step::Unmark => self.propose(part, marks::Step::Finish, WriteBatch::new()).await?,
             Step::Clear => self.clear(part).await?,
             Step::Write => {
@@ -217,13 +217,27 @@ impl<E: Engine> RestoreSteps<E> {
         Ok(marks.finished.saturating_add(1) >= part.request.restore && marks.check_open(part.range).is_ok())
     }
 
+    async fn mark(&self, part: &Part<'_>) -> Result<()> {
+        let step = self.closing_step(part);
+        let after_ts = if step == marks::Step::Replace { part.request.up_to_ts } else { 0 };
+        let instruction = marks::Instruction::of_range(step, part.request.restore, 0, part.range);
+        let (instruction, none) = (marks::Instruction { after_ts, ..instruction }, WriteBatch::new());
+        Ok(self.executor.instruct(&part.context, instruction, &none).await?)
+    }
+
+    /// True if the request names its phase, and regions may record what it does to their ranges.
+    fn records_ranges(&self, request: &RestoreStepRequest) -> bool {
+        request.phase.is_some() && self.executor.raftstore().cluster_version().require(Feature::RangeHistory).is_ok()
+    }
+
     /// The step that marks a part. Copies wait for the restore of a whole cluster: a backup made meanwhile would be
     /// empty, and the newest in its location.
     fn closing_step(&self, Part { request, mapping, .. }: &Part<'_>) -> marks::Step {
-        let is_enabled = self.executor.raftstore().cluster_version().require(Feature::RangeHistory).is_ok();
         let is_partial = !mapping.to.is_empty() && !mapping.raw && mapping.txn != mapping.raw_v2;
         match request.phase() {
-            _ if !is_enabled || !is_partial || request.phase.is_none() => marks::Step::Begin,
+            _ if !self.records_ranges(request) => marks::Step::Begin,
+            Phase::Writing if !is_partial && mapping.txn => marks::Step::Replace,
+            _ if !is_partial => marks::Step::Begin,
             Phase::Checking => marks::Step::Close,
             _ if mapping.txn => marks::Step::Hide,
             _ => marks::Step::HideRaw,
@@ -249,6 +263,8 @@ impl<E: Engine> RestoreSteps<E> {
                 return Err(not_marked());
             }
             let is_read = record.spans(part.range).iter().any(|it| matches!(it.stage, Stage::Plain | Stage::Restored));
+            // The step also refuses clients' reads at earlier timestamps, so it is needed where copies wait, too.
+            let is_read = is_read || self.records_ranges(part.request) && part.request.phase() == Phase::Checking;
             let step = (if is_read { marks::Step::Erase } else { marks::Step::Write }, part.request.restore);
             let replicate =
                 |ops| async move { self.executor.restore_step(&part.context, step, part.range, &ops).await };

@@ -27,8 +27,8 @@ pub(crate) struct LogFileArgs {
 }
 
 impl LogFileArgs {
-    pub(crate) fn is_given(&self) -> bool {
-        self.log_file.is_some()
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.log_file.as_deref()
     }
 
     /// The file, if one is asked for.

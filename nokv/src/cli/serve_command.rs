@@ -1,6 +1,8 @@
 //! `nokv serve`: flags to options, logging, signals, and the runtime that serves.
 //! Everything about the node itself is in `node/`.
 
+use std::path::Path;
+
 use nokv_engine::RocksEngine;
 
 use super::exit::{Answer, Failure};
@@ -20,7 +22,10 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     let files = raise_limit();
     let tables = open_tables(args.max_open_tables, files, options.rocks.block_cache_bytes);
     options.rocks.open_files_max = tables.map_err(NodeError::Flags)?;
-    if args.log_file.is_given() {
+    for log in [args.log_file.path(), options.audit_log.as_deref()].into_iter().flatten() {
+        check_log_name(log, &options.workdir).map_err(NodeError::Flags)?;
+    }
+    if args.log_file.path().is_some() {
         // The log may be in the directory. Opening the directory repeats any error, which then reaches the log too.
         let _ = RocksEngine::claim_directory(&options.workdir);
     }
@@ -38,6 +43,16 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
     drop(runtime);
     drop(log_guard);
     served.map(|()| Answer::ok(String::new()))
+}
+
+/// RocksDB takes a file such as `20260131.log` in its directory for a write-ahead log, and deletes it.
+fn check_log_name(log: &Path, workdir: &Path) -> Result<(), String> {
+    let number = log.file_name().and_then(|name| name.to_str()?.strip_suffix(".log")?.parse::<u64>().ok());
+    let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+    if number.is_some() && resolved(&log.with_file_name(".")) == resolved(workdir) {
+        return Err(format!("{}: in the data directory, such names are RocksDB's; choose another", log.display()));
+    }
+    Ok(())
 }
 
 /// The number of tables that stay open in a process that may open `files`.

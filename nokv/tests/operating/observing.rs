@@ -135,6 +135,14 @@ fn a_node_starts_on_an_empty_disk_with_its_logs_in_the_data_directory() {
         node.stop();
         assert!(fs::read_to_string(data.join("node.log")).unwrap().contains("store started"));
         assert_eq!(start(&data).does(&["get", "a"]), "1\n");
+        for flag in ["--log-file", "--audit-log"] {
+            let log = data.join("20260131.log");
+            // Without the check, the port in use ends the node.
+            let taken = std::net::TcpListener::bind(ANY_PORT).unwrap();
+            let address = taken.local_addr().unwrap().to_string();
+            let output = serve(&data, &["--addr", &address, flag, log.to_str().unwrap()]).output().unwrap();
+            assert!(String::from_utf8_lossy(&output.stderr).contains("RocksDB's") && !log.exists(), "{output:?}");
+        }
     }
 
     fs::create_dir(&foreign).unwrap();

@@ -218,6 +218,8 @@ fn read_ledger(path: &str, count: usize) -> Fallible<Vec<Outcome>> {
 
 async fn verify(client: &Client, transactions: &[Pairs], outcomes: &[Outcome]) -> Fallible<()> {
     let mut stored = scan_everything(client).await?;
+    // A gateway may have written beside the load.
+    stored.retain(|key, _| !nokv_spaces::is_reserved(key));
     let digest_stored = digest(&stored);
     let (mut expected, mut complaints) = (Pairs::new(), Vec::new());
     for (at, (pairs, outcome)) in transactions.iter().zip(outcomes).enumerate() {

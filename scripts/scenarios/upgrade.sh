@@ -2,7 +2,8 @@
 # Upgrades a cluster of three nodes under load, as docs/upgrades.md describes: node by node, back, up again, finish.
 # The load is transactions with a ledger, raw writes by both binaries, and region splits. Exits with 0 only if every
 # acknowledged write is there, no operation failed except during a leader change, the old binary is then refused, and
-# a backup schedule, a log backup, a standby and an unfinished restore of the old release all go on.
+# a backup schedule, a log backup, a standby and an unfinished restore of the old release all go on. A gateway
+# with an open Redis connection and a change feed, both of the old release, run throughout and must miss nothing.
 set -euo pipefail
 
 usage() {
@@ -26,12 +27,13 @@ OLD=$(realpath "$1") NEW=$(realpath "$2")
 scenario_arguments --seconds SECONDS_OF_LOAD --no-restore WITH_RESTORE=0 --workdir WORKDIR -- "${@:3}"
 scenario_workdir upgrade
 CONFIG="" STANZAS="$WORKDIR/stanzas" LEDGER="$WORKDIR/ledger" EVENTS="$WORKDIR/events" RAW="$WORKDIR/raw"
+REDIS="$WORKDIR/redis"
 NODE_COUNT=3 NODE_SPARES=3 NODE_FLAGS=(--min-free-percent 0 --block-cache-mib 32 --write-buffer-mib 8)
 NODE_FLAGS+=(--backup-location "file://$WORKDIR/backups")
 PART=0 LOAD_PID="" RAW_PID=""
 # A leader change ends at most this long after a node has stopped, on a busy machine.
 readonly LEADER_CHANGE_MS=8000 PARTS=10
-readonly ROOT OLD NEW WORKDIR CONFIG STANZAS LEDGER EVENTS RAW SEED SECONDS_OF_LOAD NODE_COUNT NODE_SPARES
+readonly ROOT OLD NEW WORKDIR CONFIG STANZAS LEDGER EVENTS RAW REDIS SEED SECONDS_OF_LOAD NODE_COUNT NODE_SPARES
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"
 # shellcheck source=scripts/lib/build.sh
@@ -40,6 +42,8 @@ source "$ROOT/scripts/lib/build.sh"
 source "$ROOT/scripts/lib/load.sh"
 # shellcheck source=scripts/lib/upgrade_jobs.sh
 source "$ROOT/scripts/lib/upgrade_jobs.sh"
+# shellcheck source=scripts/lib/upgrade_clients.sh
+source "$ROOT/scripts/lib/upgrade_clients.sh"
 
 fail() { echo "FAILED: $*" >&2 && exit 1; }
 cluster() { "$NEW" cluster "$@" "${FIND[@]}"; }
@@ -144,14 +148,15 @@ verify_raw_keys() {
 verify_failures() {
   awk -v slack="$LEADER_CHANGE_MS" '
     FILENAME == ARGV[1] { if ($2 == "stopping") from[++stops] = $1; if ($2 == "stopped") to[stops] = $1 + slack; next }
-    { kind = FILENAME == ARGV[2] ? "transactions" : "raw writes"; all[kind]++ }
+    { kind = FILENAME == ARGV[2] ? "transactions" : FILENAME == ARGV[3] ? "raw writes" : "Redis writes" }
+    { all[kind]++ }
     $2 != "acknowledged" {
       failed[kind]++; excused = 0
       for (stop = 1; stop <= stops; stop++) if ($1 >= from[stop] && $1 <= to[stop]) excused = 1
       if (!excused) { print "failed outside a leader change: " $0; wrong = 1 }
     }
     END { for (kind in all) print kind ": " all[kind] ", of which " failed[kind] + 0 " failed"; exit wrong }
-  ' "$EVENTS" "$LEDGER" "$RAW"
+  ' "$EVENTS" "$LEDGER" "$RAW" "$REDIS"
 }
 
 clean_up() {
@@ -159,7 +164,7 @@ clean_up() {
   trap '' INT TERM HUP
   touch "$WORKDIR/stop"
   nodes_stop_all || status=1
-  for pid in $RAW_PID $LOAD_PID; do wait "$pid" || true; done
+  for pid in $RAW_PID $REDIS_PID $LOAD_PID; do wait "$pid" || true; done
   if ((status == 0)); then
     rm -rf "$WORKDIR"/store-* "$WORKDIR"/{backups,expected} "$STANZAS"
     say "all checks passed in $SECONDS s; ledger and logs: $WORKDIR"
@@ -183,6 +188,7 @@ finish_upgrade
 NOKV=$NEW
 mkdir -p "$WORKDIR/backups"
 jobs_begin
+clients_begin
 write_raw_keys 9>&- &
 RAW_PID=$!
 
@@ -226,10 +232,13 @@ expect_old_refused store-3 "requires NoKV"
 start_node store-3 "$NEW"
 expect_old_refused store-4 "older than cluster version"
 
-say "the jobs go on"
+say "the clients of the old release are still connected"
 touch "$WORKDIR/stop"
 wait "$RAW_PID"
 RAW_PID=""
+clients_verify
+
+say "the jobs go on"
 jobs_verify
 
 say "every acknowledged write must be there"

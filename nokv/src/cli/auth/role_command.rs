@@ -8,6 +8,7 @@ use nokv_access::{KeyRange, ROOT};
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::accesspb::{Grant, KeySpaces, Operation, Right, Role};
 use nokv_server::names::{NamedGrant, Target};
+use nokv_spaces::RESERVED;
 use nokv_topology::{KeyText, KeyTextError};
 use serde_json::{Value, json};
 
@@ -32,8 +33,6 @@ const EXAMPLES: &str = "\
   nokv role grant app monitor
 
 The built-in role \"root\" has all permissions and cannot be changed.";
-/// The first key of spaces, buckets and Redis databases.
-const SPACES_START: &[u8] = b"\xffNK";
 const OPEN_END: &str = "the range has no end, so it includes all spaces, buckets and Redis databases; to exclude them, \
                         revoke it, and grant it with --end hex:ff4e4b";
 
@@ -272,7 +271,7 @@ impl GrantArgs {
 
     /// Whether the range begins among plain keys and has no end. The keys of spaces follow them.
     fn runs_into_spaces(&self) -> bool {
-        self.start.as_ref().is_some_and(|it| it.key.as_bytes() < SPACES_START)
+        self.start.as_ref().is_some_and(|it| it.key.as_bytes() < RESERVED)
             && self.key_space() != Some(SpaceText::Raw)
             && self.range().is_ok_and(|it| it.end.is_empty())
     }

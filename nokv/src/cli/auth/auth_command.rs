@@ -11,6 +11,7 @@ use nokv_proto::accesspb::{AccessTable, Operation};
 use nokv_proto::nokvpb::AccessFollower;
 use nokv_server::names::Target;
 use nokv_topology::KeyText;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::access_calls::{role, rules, token, user};
@@ -141,7 +142,6 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
     }
     let new = file.table;
     check_import(&args.cluster, &new.roles).await?;
-    let added = added_tokens(&args.cluster.placement()?.access_table().await?, &new);
     if args.consent.shows_preview() {
         let placement = args.cluster.placement()?;
         let old = placement.check_access_change(Change::PutAll(new.clone())).await?;
@@ -150,23 +150,28 @@ async fn import(args: &ImportArgs) -> Result<Answer, Failure> {
         let users = new.users.iter().map(UserText::of);
         let users = users.filter(|it| user(&old, &it.name).is_ok_and(|old| UserText::of(old) != *it)).count();
         let tokens = new.tokens.iter().filter(|it| token(&old, &it.name).is_ok_and(|old| old != *it)).count();
+        let added = added_tokens(&old, &new).len();
         let preview = placement
             .preview(format!("import {}", args.file.display()))
             .await?
-            .harmless_if(roles + users + tokens + added.len() == 0);
+            .harmless_if(roles + users + tokens + added == 0);
         let preview =
             preview.item("roles to replace", roles).item("users to replace", users).item("tokens to replace", tokens);
-        let preview = preview.item("tokens to add", added.len());
+        let preview = preview.item("tokens to add", added);
         if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
             return Ok(answer);
         }
     }
-    let edit = |_: &_| Ok(Some(Change::PutAll(new.clone())));
+    let added = Mutex::new(Vec::new());
+    let edit = |old: &AccessTable| {
+        *added.lock() = added_tokens(old, &new);
+        Ok(Some(Change::PutAll(new.clone())))
+    };
     args.cluster.placement()?.edit_access(edit).await?;
     let [roles, users, tokens] = [new.roles.len(), new.users.len(), new.tokens.len()];
     let text = format!("imported roles: {roles}, users: {users}, tokens: {tokens}");
     let answer = said(args.cluster.output.json, text, &json!({ "roles": roles, "users": users, "tokens": tokens }));
-    Ok(answer.with_notes(note_of_added(&added)))
+    Ok(answer.with_notes(note_of_added(&added.into_inner())))
 }
 
 /// The names of the tokens that are in a file and not in the cluster, which may have revoked them.

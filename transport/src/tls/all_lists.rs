@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::revocations::List;
 
 /// Accepts what `genuine` does, unless a later list revokes it.
 #[derive(Debug)]
@@ -20,12 +22,11 @@ pub(super) struct AllLists<V: ?Sized> {
 }
 
 impl<V: ?Sized> AllLists<V> {
-    pub(super) fn new(genuine: Arc<V>, lists: &[CertificateRevocationListDer<'_>]) -> Self {
+    pub(super) fn new(genuine: Arc<V>, lists: &[List]) -> Self {
         let (mut issuers, mut later) = (BTreeSet::new(), BTreeSet::new());
-        for (_, list) in lists.iter().filter_map(|list| CertificateRevocationList::from_der(list).ok()) {
-            let issuer = list.issuer().as_raw().to_vec();
-            if !issuers.insert(issuer.clone()) {
-                later.extend(list.iter_revoked_certificates().map(|one| (issuer.clone(), one.raw_serial().to_vec())));
+        for list in lists {
+            if !issuers.insert(&list.issuer) {
+                later.extend(list.serials.iter().map(|serial| (list.issuer.clone(), serial.clone())));
             }
         }
         Self { genuine, later }

@@ -20,7 +20,7 @@ use super::allowed_clients::allowed;
 use super::files::{CertFiles, TlsError};
 use super::identity::TlsOptions;
 use super::peer::{PeerName, Shown};
-use super::revocations::Revocations;
+use super::revocations::{List, Revocations};
 
 /// Names of the protocols, as both ends agree on them.
 pub(super) const RAFT: &[u8] = b"nokv-raft";
@@ -74,7 +74,8 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
     let revoked = revoked(files)?;
     let own = files.has_certificate().then(|| own(files, &roots, &revoked)).transpose()?;
     let between = own.iter().flat_map(|own| own.chain.iter().skip(1));
-    let revocations = Revocations::of(&revoked, authorities.iter().chain(between));
+    let lists: Vec<List> = revoked.iter().filter_map(List::parse).collect();
+    let revocations = Revocations::of(&lists, authorities.iter().chain(between));
 
     let bad_ca = |error: &dyn ToString| TlsError::unusable(&files.ca, error.to_string());
     let bad_trust = |error: VerifierBuilderError| bad_trust(files, &error);
@@ -83,7 +84,7 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         .allow_unknown_revocation_status()
         .build()
         .map_err(bad_trust)?;
-    let verifier = Arc::new(AllLists::new(verifier, &revoked));
+    let verifier = Arc::new(AllLists::new(verifier, &lists));
     let client = |protocol: &[u8], own: Option<&Own>| {
         let client = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -102,7 +103,7 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
     };
     let server = |asks_clients: bool| {
         let own = own.as_ref().filter(|own| own.name.is_server);
-        own.map(|own| server(files, own, (&roots, &revoked), &TlsOptions { asks_clients, ..options.clone() }))
+        own.map(|own| server(files, own, (&roots, &revoked), &lists, &TlsOptions { asks_clients, ..options.clone() }))
             .transpose()
     };
     let (probed_server, _) = server(false)?.unzip();
@@ -128,6 +129,7 @@ fn server(
     files: &CertFiles,
     own: &Own,
     (roots, revoked): (&Arc<RootCertStore>, &Lists),
+    lists: &[List],
     options: &TlsOptions,
 ) -> Result<(Arc<ServerConfig>, Arc<dyn ClientCertVerifier>), TlsError> {
     let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
@@ -135,7 +137,7 @@ fn server(
         .allow_unknown_revocation_status();
     let clients = if options.asks_clients { clients } else { clients.allow_unauthenticated() };
     let clients: Arc<dyn ClientCertVerifier> = clients.build().map_err(|error| bad_trust(files, &error))?;
-    let clients: AllLists<dyn ClientCertVerifier> = AllLists::new(clients, revoked);
+    let clients: AllLists<dyn ClientCertVerifier> = AllLists::new(clients, lists);
     let clients = allowed(Arc::new(clients), options);
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -12,6 +12,21 @@ use super::identity::Tls;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
+/// What one revocation list says.
+#[derive(Debug)]
+pub(super) struct List {
+    pub(super) issuer: Vec<u8>,
+    pub(super) serials: BTreeSet<Vec<u8>>,
+}
+
+impl List {
+    pub(super) fn parse(list: &CertificateRevocationListDer<'_>) -> Option<Self> {
+        let (_, list) = CertificateRevocationList::from_der(list).ok()?;
+        let serials = list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()).collect();
+        Some(Self { issuer: list.issuer().as_raw().to_vec(), serials })
+    }
+}
+
 /// The revoked certificates of the trusted authorities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -23,16 +38,12 @@ pub struct Revocations {
 }
 
 impl Revocations {
-    pub(super) fn of<'a>(
-        lists: &[CertificateRevocationListDer<'_>],
-        authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
-    ) -> Self {
+    pub(super) fn of<'a>(lists: &[List], authorities: impl Iterator<Item = &'a CertificateDer<'static>>) -> Self {
         let subject = |ca: &CertificateDer<'_>| Some(X509Certificate::from_der(ca).ok()?.1.subject().as_raw().to_vec());
         let trusted: BTreeSet<Vec<u8>> = authorities.filter_map(subject).collect();
         let mut serials: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>> = BTreeMap::new();
-        for (_, list) in lists.iter().filter_map(|list| CertificateRevocationList::from_der(list).ok()) {
-            let revoked = list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec());
-            serials.entry(list.issuer().as_raw().to_vec()).or_default().extend(revoked);
+        for list in lists {
+            serials.entry(list.issuer.clone()).or_default().extend(list.serials.iter().cloned());
         }
         let mut summary = Self { count: 0, checksum: FNV_OFFSET };
         for (issuer, serials) in serials.iter().filter(|(issuer, _)| trusted.contains(*issuer)) {

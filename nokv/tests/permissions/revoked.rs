@@ -41,7 +41,7 @@ fn auth_status_shows_nodes_whose_revocation_lists_differ() {
 }
 
 #[test]
-fn every_list_of_a_ca_is_enforced_and_a_node_warns_when_revocations_vanish() {
+fn every_list_of_a_ca_is_enforced() {
     let mut cluster = Cluster::start();
     let [file, record, node] =
         ["ca.crl", "../ca.key.revoked", "node.crt"].map(|it| cluster.certificates.path().join(it));
@@ -62,11 +62,24 @@ fn every_list_of_a_ca_is_enforced_and_a_node_warns_when_revocations_vanish() {
     fs::write(&file, format!("{of_other}{of_node}")).unwrap();
     let said = cluster.refuses("ann", "get a --timeout 4");
     assert!(said.contains("Revoked"), "{said}");
+}
 
-    fs::remove_file(&file).unwrap();
+#[test]
+fn a_running_node_refuses_an_older_revocation_list() {
+    let mut cluster = Cluster::start();
+    let file = cluster.certificates.path().join("ca.crl");
+    cluster.certificates.cert(&["revoke", "0123456789abcdef"]);
+    let older = fs::read(&file).unwrap();
+    cluster.certificates.cert(&["revoke", "bob"]);
+    cluster.restart(&[]);
+
+    fs::write(&file, older).unwrap();
     let running = cluster.node.as_ref().unwrap();
     running.signal("HUP");
-    running.logs("fewer certificates are revoked than before");
+    running.logs("revoked certificates would be valid again");
+    let said = cluster.refuses("bob", "get a");
+    assert!(said.contains("CertificateRevoked"), "{said}");
+    cluster.does("ann", "put a 1");
 }
 
 #[test]

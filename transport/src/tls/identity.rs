@@ -265,6 +265,12 @@ impl Tls {
             Ok(loaded) if self.is_node(&self.own_name()) && !self.is_node(&loaded.own_name) => {
                 TlsError::unusable(&self.shared.files.cert, "it is not a node certificate, but the previous one was")
             }
+            // Only in servers: a client does not report a refusal, and would keep an expiring certificate unnoticed.
+            Ok(loaded) if self.looks_after_connections() && self.shared.current.load().is_undone_by(&loaded) => {
+                let text = "it is missing or outdated, so revoked certificates would be valid again; copy the current \
+                            file, or restart this process to accept them";
+                TlsError::unusable(self.shared.files.crl.as_ref().unwrap_or(&self.shared.files.ca), text)
+            }
             Ok(loaded) => {
                 self.shared.current.store(Arc::new(loaded));
                 last.refusal = None;

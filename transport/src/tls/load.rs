@@ -20,7 +20,7 @@ use super::allowed_clients::allowed;
 use super::files::{CertFiles, TlsError};
 use super::identity::TlsOptions;
 use super::peer::{PeerName, Shown};
-use super::revocations::{List, Revocations};
+use super::revocations::{List, Listed, Revocations};
 
 /// Names of the protocols, as both ends agree on them.
 pub(super) const RAFT: &[u8] = b"nokv-raft";
@@ -51,6 +51,14 @@ pub(super) struct Loaded {
     pub(super) own: Option<Arc<Shown>>,
     pub(super) own_name: PeerName,
     pub(super) revocations: Revocations,
+    listed: Vec<Listed>,
+}
+
+impl Loaded {
+    /// Whether `next` would accept revoked certificates again because its lists are older, or missing.
+    pub(super) fn is_undone_by(&self, next: &Self) -> bool {
+        self.listed.iter().any(|old| next.listed.iter().any(|new| old.is_undone_by(new)))
+    }
 }
 
 /// The other provider that there is takes a C toolchain of its own to build; this one lacks key exchanges that
@@ -75,7 +83,9 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
     let own = files.has_certificate().then(|| own(files, &roots, &revoked)).transpose()?;
     let between = own.iter().flat_map(|own| own.chain.iter().skip(1));
     let lists: Vec<List> = revoked.iter().filter_map(List::parse).collect();
-    let revocations = Revocations::of(&lists, authorities.iter().chain(between));
+    let trusted: Vec<&CertificateDer<'static>> = authorities.iter().chain(between).collect();
+    let listed: Vec<Listed> = trusted.iter().map(|authority| Listed::of(authority, &lists)).collect();
+    let revocations = Revocations::of(&lists, trusted.into_iter());
 
     let bad_ca = |error: &dyn ToString| TlsError::unusable(&files.ca, error.to_string());
     let bad_trust = |error: VerifierBuilderError| bad_trust(files, &error);
@@ -121,6 +131,7 @@ pub(super) fn load(files: &CertFiles, options: &TlsOptions) -> Result<Loaded, Tl
         own: own.as_ref().and_then(|own| Shown::new(&own.chain, None)).map(Arc::new),
         own_name: own.map_or_else(PeerName::default, |own| own.name),
         revocations,
+        listed,
     })
 }
 

@@ -42,6 +42,11 @@ impl Authority {
 
     /// A list of certificates that it has revoked, by serial number.
     pub fn revoked(&self, serials: &[u64]) -> String {
+        self.revoked_in(2020, serials)
+    }
+
+    /// The same, issued in this year.
+    pub fn revoked_in(&self, year: i32, serials: &[u64]) -> String {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: rcgen::date_time_ymd(2020, 1, 1),
@@ -49,7 +54,7 @@ impl Authority {
             invalidity_date: None,
         };
         let list = CertificateRevocationListParams {
-            this_update: rcgen::date_time_ymd(2020, 1, 1),
+            this_update: rcgen::date_time_ymd(year, 1, 1),
             next_update: rcgen::date_time_ymd(2120, 1, 1),
             crl_number: 1.into(),
             issuing_distribution_point: None,

@@ -296,6 +296,31 @@ fn a_list_that_would_end_all_connections_is_not_taken_over() {
 }
 
 #[test]
+fn only_a_newer_list_or_another_authority_ends_a_revocation() {
+    let authority = Authority::new();
+    let crl = authority.directory.path().join("ca.crl");
+    let files = CertFiles { crl: Some(crl.clone()), ..authority.node("127.0.0.1") };
+    fs::write(&crl, authority.revoked_in(2021, &[7, 8])).unwrap();
+    let tls = Tls::with(files.clone(), TlsOptions::default()).unwrap();
+    for year in [2020, 2021] {
+        fs::write(&crl, authority.revoked_in(year, &[7])).unwrap();
+        assert!(tls.reload(true).unwrap_err().to_string().contains("ca.crl: it is missing or outdated"));
+    }
+    fs::write(&crl, authority.revoked_in(2022, &[8])).unwrap();
+    assert_eq!(tls.reload(true), Ok(true));
+    fs::remove_file(&crl).unwrap();
+    assert!(tls.reload(true).is_err() && tls.revocations().count == 1);
+
+    // It has the same name, and another key.
+    let next = Authority::new();
+    let own = next.node("127.0.0.1");
+    for (from, to) in [(&own.ca, &files.ca), (&own.cert, &files.cert), (&own.key, &files.key)] {
+        fs::copy(from, to).unwrap();
+    }
+    assert_eq!(tls.reload(true), Ok(true));
+}
+
+#[test]
 fn a_node_knows_by_which_names_it_can_be_dialled() {
     let authority = Authority::new();
     let tls = Tls::load(authority.issue("node", "node", &["db-1", "10.0.0.1"], |_| ())).unwrap();

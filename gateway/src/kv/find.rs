@@ -119,7 +119,9 @@ async fn confirm(client: &Client, bucket: &Bucket, index: &Index, at: Timestamp)
         return Ok(());
     }
     let current = Box::pin(read_again(client, bucket)).await?;
-    usable(&current, &index.name, at).map(drop)
+    // Another index may have got its name, and the entries that were read are then deleted.
+    let is_same = usable(&current, &index.name, at)?.id == index.id;
+    if is_same { Ok(()) } else { Err(KvError::NotReady { index: index.name.clone() }) }
 }
 
 /// True if the bucket's record at `at` is a later one than the one that is known.

@@ -62,7 +62,7 @@ impl<E: Engine> Executor<E> {
     ) -> Result<Option<Timestamp>, RegionError> {
         let (Some(known), Some(client)) = (&self.lineage, self.client()) else { return Ok(None) };
         let sync = &self.max_ts_sync;
-        // Every client retries this error; TiKV's Rust client gives up on a busy server.
+        // All clients but NoKV's Go client retry this error; TiKV's Rust client gives up on a busy server.
         let unknown = RegionError::TermMoved;
         // Before the lineage is read, since the check may begin a history.
         if !self.disk_check.is_accepted().await? {

@@ -83,7 +83,7 @@ impl<E: Engine> Steps<E> for Locking<'_> {
         let known = executor.known_records(basis.drawn);
         let decided = command.execute_after_copy(&basis.view, known, self.constraints, InlineValues::SHORT, copied_ts);
         let outcome = executor.checked(decided)?;
-        // The floor would lack the copies of earlier leaders. Every client retries this error.
+        // The floor would lack the copies of earlier leaders. All clients but NoKV's Go client retry this error.
         let is_unknown = floor.is_some() && basis.drawn.is_none() && !basis.leadership.is_first();
         if is_unknown && !outcome.batch.is_empty() && command.changed_keys().next().is_some() {
             return Err(RegionError::TermMoved.into());

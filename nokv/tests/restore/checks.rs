@@ -158,14 +158,17 @@ async fn a_read_from_before_a_restore_is_refused_in_its_range() {
 
 #[test]
 fn after_a_whole_restore_only_the_backups_history_can_be_read() {
-    let (dirs, s3) = ([(); 3].map(|()| TempDir::new().unwrap()), S3::start());
-    let [old, new, with_snapshot] = [0, 1, 2].map(|at| s3.node(dirs[at].path()));
+    let (dirs, s3) = ([(); 4].map(|()| TempDir::new().unwrap()), S3::start());
+    let [old, new, with_snapshot, with_feed] = [0, 1, 2, 3].map(|at| s3.node(dirs[at].path()));
+    // It keeps the safe point below the backup.
+    with_feed.does(&words("changes --name mirror --no-follow"));
+    let first = does(&old, "put k first")["commit_ts"].clone();
     put(&old, "k");
     let snapshot = does(&with_snapshot, "snapshot create empty")["timestamp"].clone();
     let moment = does(&old, "backup create")["id"].clone();
     let newer = does(&old, "put k newer")["commit_ts"].clone();
     does(&old, "delete k");
-    for (node, before) in [(&old, &newer), (&new, &newer), (&with_snapshot, &snapshot)] {
+    for (node, before) in [(&old, &newer), (&new, &newer), (&with_snapshot, &snapshot), (&with_feed, &first)] {
         does(node, "restore");
         for command in ["get k", "scan", "export"] {
             refuses(node, &format!("{command} --at {before}"), "before their restore");

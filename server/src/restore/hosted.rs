@@ -184,6 +184,11 @@ impl<E: Engine> Cluster for Hosted<E> {
         Ok(snapshots.into_iter().map(|(name, snapshot)| (snapshot.timestamp, name)).collect())
     }
 
+    fn held_at(&self) -> Result<Option<u64>> {
+        let now_ms = self.placement.present_ms()?;
+        Ok(self.placement.read_state(|state| state.held_at(now_ms))?)
+    }
+
     async fn publish(&self, job: &RestoreJob) -> Result<()> {
         if self.publishes_last()? { self.publish_name(job, true).await } else { Ok(()) }
     }

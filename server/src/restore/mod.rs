@@ -118,6 +118,12 @@ pub trait Cluster: Sync {
         Ok(BTreeMap::new())
     }
 
+    /// The lowest timestamp that garbage collection may not pass, if there is one.
+    #[doc(hidden)]
+    fn held_at(&self) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Makes known what was restored, once its ranges are open.
     #[doc(hidden)]
     fn publish(&self, _job: &RestoreJob) -> impl Future<Output = Result<()>> + Send {

@@ -209,10 +209,12 @@ impl<'a, C: Cluster> Restore<'a, C> {
     }
 
     /// True if timestamps up to the restored moment are to read the backup's history: the whole cluster is restored,
-    /// and has no named snapshot from that time.
+    /// has no named snapshot from that time, and can raise its safe point to the backup, which lacks older versions.
     fn brings_history(&self, mapping: &RestoreMapping) -> Result<bool> {
         let is_whole = mapping.from.is_empty() && mapping.to.is_empty();
-        Ok(is_whole && self.cluster.named_snapshots()?.keys().all(|at| *at > self.job.timestamp))
+        Ok(is_whole
+            && self.cluster.named_snapshots()?.keys().all(|at| *at > self.job.timestamp)
+            && self.cluster.held_at()?.is_none_or(|at| at >= self.job.backup))
     }
 
     /// Checks that the ranges of `job` may be cleared, and that their leaders can read the backup.

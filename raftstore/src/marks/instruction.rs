@@ -152,6 +152,8 @@ impl<'a> Instruction<'a> {
         }
         let mut next = marks.clone();
         match self.step {
+            // A mark without an epoch could not be read back.
+            Step::MarkOpen | Step::Copy | Step::Sync if self.restore == 0 => return refuse("the step needs an epoch"),
             Step::MarkOpen => return self.mark(marks, StandbyState::Open),
             Step::MarkDraining => return self.mark(marks, StandbyState::Draining),
             Step::MarkStandby => return self.mark(marks, StandbyState::Standby),
@@ -228,6 +230,7 @@ mod tests {
             assert!(run(&closed, step, epoch).is_err(), "{step:?} at {epoch}");
         }
         assert!(run(&closed, Step::DeleteRange, 0).is_err());
+        assert!([Step::MarkOpen, Step::Copy].iter().all(|step| run(&RegionMarks::default(), *step, 0).is_err()));
         let copied = run(&closed, Step::Copy, 2).unwrap().unwrap();
         assert_eq!((copied.history, copied.standby.copied_at, run(&copied, Step::Copy, 2)), (50, 50, Ok(None)));
         let open = run(&copied, Step::MarkOpen, 3).unwrap().unwrap();

@@ -49,6 +49,8 @@ pub struct Client {
     pub(crate) inner: Arc<Inner>,
     /// Set if the program chose a deadline. The default one grows with the size of a commit.
     deadline: Option<Duration>,
+    /// The factor for the timeouts of its requests.
+    pub(crate) patience: u32,
     isolation: Isolation,
     /// False if its commits are acknowledged without the standby's confirmation.
     pub(crate) awaits_standby: bool,
@@ -123,6 +125,7 @@ impl Client {
             awaits_standby: true,
             lets_stores_wait: inner.confirmations.is_none(),
             on_full_disk: DiskFullOpt::NotAllowedOnFull,
+            patience: 1,
             export_ts: Timestamp::ZERO,
             read_limit: None,
             pin: None,
@@ -138,6 +141,14 @@ impl Client {
     /// Returns a clone with a different deadline for its operations and transactions.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
+    }
+
+    /// Returns a clone whose deadline and request timeouts are `factor` times as long. For bulk work on a slow link,
+    /// where a request that is given up has only added to the load.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_patience(&self, factor: u32) -> Self {
+        Client { patience: factor, ..self.with_deadline(self.deadline().saturating_mul(factor)) }
     }
 
     /// Returns a clone whose writes may use the disk reserve. For small records without which no space is freed.

@@ -48,7 +48,7 @@ impl Client {
         let inner = &self.inner;
         budget.check()?;
         let nokv_history = if C::NAMES_HISTORY { self.pinned_history(budget).await? } else { 0 };
-        let full_timeout = inner.options.timeout_for(call.bytes());
+        let full_timeout = inner.options.timeout_for(call.bytes()).saturating_mul(self.patience);
         let timeout = budget.request_timeout(full_timeout);
         let nokv_export_ts = self.export_ts.0;
         let (nokv_awaits_standby, disk_full_opt) = (!self.lets_stores_wait, self.on_full_disk.into());

@@ -24,6 +24,8 @@ pub enum Effect {
     LoseReply,
     /// It is executed, but there is never an answer.
     NeverReply,
+    /// It is executed, and the answer needs so long to arrive.
+    SlowReply(Duration),
     /// It is never executed and never answered.
     Swallow,
     /// It is never executed, and fails like this.
@@ -66,6 +68,7 @@ pub struct Verdict {
     pub lose_request: bool,
     pub lose_reply: bool,
     pub never_reply: bool,
+    pub slow_reply: Duration,
     pub swallow: bool,
     pub fail: Option<RpcError>,
     pub error: Option<Box<errorpb::Error>>,
@@ -87,6 +90,7 @@ impl State {
                 Effect::LoseRequest => verdict.lose_request = true,
                 Effect::LoseReply => verdict.lose_reply = true,
                 Effect::NeverReply => verdict.never_reply = true,
+                Effect::SlowReply(time) => verdict.slow_reply = *time,
                 Effect::Swallow => verdict.swallow = true,
                 Effect::Fail(error) => verdict.fail = Some(error.clone()),
                 Effect::RegionError(error) => verdict.error = Some(error.clone()),

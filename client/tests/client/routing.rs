@@ -101,6 +101,18 @@ async fn a_store_that_does_not_answer_costs_one_time_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_answer_arrives_within_a_long_deadline_and_is_requested_once_by_a_patient_client() {
+    let (cluster, slow) = (Cluster::new(), Duration::from_secs(11));
+    let client = cluster.client();
+    cluster.fail(Fault::always("KvGet", Effect::SlowReply(slow)));
+    assert!(matches!(client.get("apple").await, Err(Error::Unavailable { .. })));
+    client.with_deadline(4 * slow).get("apple").await.unwrap();
+    let began = Instant::now();
+    client.with_patience(8).get("apple").await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), slow.as_secs());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_large_write_is_not_sent_again_while_it_is_on_its_way() {
     let cluster = Cluster::new();
     let client = cluster.client();

@@ -55,7 +55,7 @@ impl Cluster {
         if verdict.lose_reply {
             return Err(RpcError::Disconnected("reset by peer".to_owned()));
         }
-        tokio::time::sleep(LATENCY).await;
+        tokio::time::sleep(LATENCY + verdict.slow_reply).await;
         Ok(answer)
     }
 

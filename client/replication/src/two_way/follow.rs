@@ -36,6 +36,9 @@ const ROUND_KEYS_MAX: usize = 4_096;
 const ROUND_BYTES_MAX: usize = 32 << 20;
 const ROUND_BYTES_MIN: usize = 1 << 20;
 const ROUND_TIME: Duration = Duration::from_secs(4);
+/// While rounds are small, timeouts are so many times as long. The feeds fill a slow link too, and after each error
+/// they begin again at the stored position, which does not move within a backlog.
+const PATIENCE: u32 = 8;
 /// The feeds are not read while so many keys wait.
 const WAITING_KEYS_MAX: usize = 4 * ROUND_KEYS_MAX;
 /// Dead keys that are remembered until they can be removed. The next sweep finds the others.
@@ -145,7 +148,10 @@ impl TwoWay {
         let error = loop {
             let began = Instant::now();
             let outcome = async {
-                let halves = beside(&jobs, self.open()).await?;
+                let mut halves = beside(&jobs, self.open()).await?;
+                for Half { cluster, .. } in halves.iter_mut().filter(|_| round_bytes < ROUND_BYTES_MAX) {
+                    cluster.client = cluster.client.with_patience(PATIENCE);
+                }
                 let opened = spaces_of(&halves);
                 if spaces.replace(opened) != Some(opened) {
                     let job = |half: &Half| half.cluster.client.two_way_job(&self.name, half.layout.space);

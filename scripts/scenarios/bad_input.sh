@@ -298,6 +298,8 @@ python3 "$NODES_LIB/topology.py" free-ports "$ROOT/raft_config.example.json" >"$
 nodes_open
 DISKS=1
 mount_disks 2>/dev/null || DISKS=0
+# With a reserve, a node rejects writes before its disk is full, if it notices in time. full_disk.sh covers that.
+export NOKV_SERVE_DISK_RESERVE_MIB=0
 nodes_start_all
 command_lines
 topologies

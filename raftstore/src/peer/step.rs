@@ -47,7 +47,13 @@ impl Peer {
         self.delayed.is_asked |= message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let follows = (is_answer(&message) && !message.reject).then_some(message.from);
         if is_answer(&message) {
+            let follower = message.from;
             self.step_answer(message)?;
+            // A late rejection sends raft back to entries that the follower has acknowledged. They may have left the
+            // cache, and are not read from disk for a follower that has them.
+            if let Some(progress) = self.raw.raft.mut_prs().get_mut(follower) {
+                progress.next_idx = progress.next_idx.max(progress.matched + 1);
+            }
         } else {
             self.step_raft(message)?;
         }

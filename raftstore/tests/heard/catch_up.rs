@@ -6,6 +6,9 @@ use std::time::Duration;
 use nokv_engine::failpoint;
 use nokv_raftstore::Config;
 use nokv_raftstore::message::StoreMessage;
+use nokv_transport::StoreId;
+use protobuf::Message as _;
+use raft::eraftpb::{Message, MessageType};
 
 use crate::cluster::Cluster;
 
@@ -72,4 +75,47 @@ fn the_planted_bug_is_found() {
     let queued = catch_up(60, 2, 0);
     failpoint::set(None);
     assert!(queued > QUEUED_BYTES_MAX, "{queued} bytes");
+}
+
+#[test]
+fn a_late_rejection_of_entries_that_were_acknowledged_since_does_not_stop_a_follower() {
+    let mut cluster = Cluster::new(3, &[], Config::default());
+    cluster.crash(3, 0);
+    let leader = cluster.elect(1);
+    for write in 0..4 {
+        drop(cluster.node(leader).put(1, &[write], b"missed"));
+        cluster.run(Duration::from_secs(1));
+    }
+    cluster.start(3);
+    cluster.node(leader).held = true;
+    let mut rejection = None;
+    for _ in 0..600 {
+        cluster.run(Duration::from_millis(5));
+        let node = cluster.node(leader);
+        let now = node.now();
+        while let Some(message) = node.parts.receiver.try_next() {
+            if let StoreMessage::Raft(envelope) = &message
+                && let Ok(inner) = Message::parse_from_bytes(&envelope.message)
+                && inner.get_msg_type() == MessageType::MsgAppendResponse
+                && envelope.from_peer.is_some_and(|peer| peer.store_id == 3)
+                && !inner.reject
+            {
+                let late = Message { reject: true, reject_hint: inner.index - 3, log_term: inner.term, ..inner };
+                let mut envelope = envelope.clone();
+                envelope.message = late.write_to_bytes().unwrap().into();
+                rejection = Some(envelope);
+            }
+            node.parts.store.handle(message, now).expect("a sound store");
+        }
+        node.work().expect("a sound store");
+    }
+    let node = cluster.node(leader);
+    node.held = false;
+    // The leader probes at the same index again.
+    node.send(StoreMessage::Unreachable(StoreId(3)));
+    node.send(StoreMessage::Raft(rejection.expect("store 3 has caught up")));
+    drop(node.put(1, b"later", b"written"));
+    cluster.run(Duration::from_secs(5));
+    assert!(cluster.node(3).value(b"later").is_some(), "it has not caught up");
+    assert!(cluster.up().all(|node| node.snapshots_begun == 0));
 }

@@ -104,14 +104,14 @@ impl Client {
         Prewritten { outcome, keys, decided, could_decide, bound }
     }
 
-    /// The mutations that are sent at once, and those that follow if these succeed. `mutate` begins with the region of
-    /// its primary: if a program has committed other values with this start timestamp, further locks would commit too.
+    /// The mutations that are sent at once, and those that follow if these succeed. A call that may be repeated begins
+    /// with its primary's region: if other values are committed with its start timestamp, further locks commit too.
     async fn prewrite_stages(
         &self,
         transaction: &TwoPhase,
         budget: &Budget,
     ) -> Result<(Vec<LocatedMutation>, Vec<LocatedMutation>)> {
-        if matches!(transaction.commit_ts, CommitTs::Drawn { .. }) {
+        if !transaction.may_be_repeated {
             return Ok((transaction.mutations.clone(), Vec::new()));
         }
         let mut budget = budget.clone();

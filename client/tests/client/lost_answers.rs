@@ -287,13 +287,19 @@ async fn a_failed_call_rolls_back_nothing_that_an_earlier_one_has_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_mutate_with_the_start_timestamp_of_another_locks_no_further_key() {
-    let cluster = Cluster::new();
-    let client = cluster.client();
-    let (start_ts, commit_ts) = (Timestamp(100), Timestamp(150));
-    client.mutate("apple", vec![Mutation::put("apple", "1")], start_ts, commit_ts, 3_000).await.unwrap();
-    let others = vec![Mutation::put("apple", "2"), Mutation::put("kiwi", "2")];
-    client.mutate("apple", others, start_ts, commit_ts, 3_000).await.unwrap_err();
-    client.drain().await;
-    assert_eq!(client.get("kiwi").await.unwrap(), None);
+async fn a_call_with_the_start_timestamp_of_another_locks_no_further_key() {
+    for by_mutate in [true, false] {
+        let cluster = Cluster::new();
+        let client = cluster.client();
+        let (start_ts, commit_ts) = (Timestamp(100), Timestamp(150));
+        client.mutate("apple", vec![Mutation::put("apple", "1")], start_ts, commit_ts, 3_000).await.unwrap();
+        let others = vec![Mutation::put("apple", "2"), Mutation::put("kiwi", "2")];
+        if by_mutate {
+            client.mutate("apple", others, start_ts, commit_ts, 3_000).await.unwrap_err();
+        } else {
+            client.two_phase_commit("apple", others, start_ts).await.unwrap_err();
+        }
+        client.drain().await;
+        assert_eq!(client.get("kiwi").await.unwrap(), None, "by mutate: {by_mutate}");
+    }
 }

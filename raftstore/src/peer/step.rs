@@ -45,32 +45,26 @@ impl Peer {
             self.offers.note_welcome(message.from, &envelope.extra_ctx);
         }
         self.delayed.is_asked |= message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
-        let follows = (is_answer(&message) && !message.reject).then_some(message.from);
-        if is_answer(&message) {
-            let follower = message.from;
-            self.step_answer(message)?;
-            // A late rejection sends raft back to entries that the follower has acknowledged. They may have left the
-            // cache, and are not read from disk for a follower that has them.
-            if let Some(progress) = self.raw.raft.mut_prs().get_mut(follower) {
-                progress.next_idx = progress.next_idx.max(progress.matched + 1);
-            }
-        } else {
-            self.step_raft(message)?;
+        if !is_answer(&message) {
+            return self.step_raft(message);
         }
-        follows.into_iter().for_each(|peer| self.feed_from_log(peer));
+        let (follower, is_rejection) = (message.from, message.reject);
+        self.step_answer(message)?;
+        self.correct_progress(follower, is_rejection);
         Ok(())
     }
 
-    /// A peer that has all, but said so before its snapshot was reported as sent, or was unreachable for a moment, is
-    /// probed by raft until there is something new to send it: in an idle region that takes for ever, and until then it
-    /// may neither become a voter nor lead.
-    fn feed_from_log(&mut self, peer: u64) {
-        let last_index = self.raw.raft.raft_log.last_index();
-        if !self.leads() {
-            return;
-        }
-        let progress = self.raw.raft.mut_prs().get_mut(peer);
-        if let Some(progress) = progress.filter(|it| it.state == ProgressState::Probe && it.matched == last_index) {
+    /// Corrects what raft has concluded from a follower's answer.
+    fn correct_progress(&mut self, follower: u64, is_rejection: bool) {
+        let (last_index, leads) = (self.raw.raft.raft_log.last_index(), self.leads());
+        let Some(progress) = self.raw.raft.mut_prs().get_mut(follower) else { return };
+        // A late rejection sends raft back to entries that the follower has acknowledged. They may have left the cache,
+        // and are not read from disk for a follower that has them.
+        progress.next_idx = progress.next_idx.max(progress.matched + 1);
+        // A peer that has all, but said so before its snapshot was reported as sent, or was unreachable for a moment,
+        // is probed until there is something new to send it: in an idle region that takes for ever, and until then it
+        // may neither become a voter nor lead.
+        if leads && !is_rejection && progress.state == ProgressState::Probe && progress.matched == last_index {
             progress.become_replicate();
         }
     }

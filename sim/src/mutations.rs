@@ -208,12 +208,15 @@ pub fn print_table(_only: Option<&str>, _seconds: u64) -> ExitCode {
 /// the number of seeds.
 #[cfg(feature = "failpoints")]
 pub fn print_table(only: Option<&str>, seconds: u64) -> ExitCode {
+    let is_chosen = |mutation: &&Mutation| only.is_none_or(|it| mutation.name.contains(it) || mutation.place == it);
+    let chosen: Vec<_> = MUTATIONS.iter().filter(is_chosen).collect();
+    if chosen.is_empty() {
+        eprintln!("--only matches no planted bug; give a part of a name, or a whole place, from sim/src/mutations.rs");
+        return ExitCode::from(2);
+    }
     println!("{:<46} {:<24} {:>6} {:>7}  found by", "mistake", "place", "seeds", "within");
     let mut missed = 0;
-    for mutation in MUTATIONS
-        .iter()
-        .filter(|mutation| only.is_none_or(|only| mutation.name.contains(only) || mutation.place == only))
-    {
+    for mutation in chosen {
         let Mutation { name, place, within_seeds } = mutation;
         match find(mutation, seconds) {
             Some((seeds, by)) => println!("{name:<46} {place:<24} {seeds:>6} {within_seeds:>7}  {by}"),

@@ -17,6 +17,11 @@ pub fn assert_found(mutation: &Mutation) {
     assert!(find(mutation, SECONDS).is_some(), "not found within {within_seeds} seeds: {name} ({place})");
 }
 
+#[test]
+fn a_search_for_no_mistake_fails() {
+    assert_eq!(nokv_sim::mutations::print_table(Some("no such name"), SECONDS), std::process::ExitCode::from(2));
+}
+
 in_parts!(mistakes_are_found: a b c d e f g h i j k l);
 fn mistakes_are_found(part: Part) {
     // That one needs a standby that lags at the right moment, and it loses acknowledged writes.

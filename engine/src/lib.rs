@@ -110,6 +110,9 @@ pub use summaries::{Run, SkippingCursor, SummaryView, Wanted, recode_summaries, 
 pub use watermark::{decode as decode_watermark, encode as encode_watermark};
 
 #[cfg(feature = "rocksdb")]
+#[doc(hidden)]
+pub use rocks::is_wal;
+#[cfg(feature = "rocksdb")]
 pub use rocks::{
     BlobFile, CfStatistics, DamagedDatabase, Loss, RocksActivity, RocksCursor, RocksEngine, RocksOptions,
     RocksStatistics, RocksView, TableFile,

@@ -16,7 +16,7 @@ use crate::{Cf, Error, Result};
 const NAMED_TABLES_MAX: usize = 40;
 
 /// Whether a file is a write-ahead log, which RocksDB names by a number. Other `*.log` files are the operator's.
-pub(super) fn is_wal(name: &str) -> bool {
+pub fn is_wal(name: &str) -> bool {
     name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok())
 }
 

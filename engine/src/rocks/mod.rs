@@ -67,6 +67,7 @@ mod write_back;
 pub(crate) use cache_counts::tombstones_passed;
 pub use cursor::RocksCursor;
 pub use engine::RocksEngine;
+pub use inspect::is_wal;
 pub(crate) use kept_iterator::reading_together;
 pub use layout::{BlobFile, RocksActivity, TableFile};
 pub use options::RocksOptions;

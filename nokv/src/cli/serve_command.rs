@@ -47,9 +47,9 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
 
 /// RocksDB takes a file such as `20260131.log` in its directory for a write-ahead log, and deletes it.
 fn check_log_name(log: &Path, workdir: &Path) -> Result<(), String> {
-    let number = log.file_name().and_then(|name| name.to_str()?.strip_suffix(".log")?.parse::<u64>().ok());
+    let is_taken = log.file_name().is_some_and(|name| nokv_engine::is_wal(&name.to_string_lossy()));
     let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
-    if number.is_some() && resolved(&log.with_file_name(".")) == resolved(workdir) {
+    if is_taken && resolved(&log.with_file_name(".")) == resolved(workdir) {
         return Err(format!("{}: in the data directory, such names are RocksDB's; choose another", log.display()));
     }
     Ok(())

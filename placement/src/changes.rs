@@ -150,7 +150,7 @@ impl Changes {
         }
         match job.phase() {
             _ if (id, phase) == self.restore => {}
-            Phase::Done if job.recoveries > 0 => {
+            _ if job.may_lack_keys() => {
                 self.pending.push(kind.warning(format!("{} ended after a recovery; keys may be missing", restore())));
             }
             Phase::Done => self.pending.push(kind.event(format!("{} finished", restore()))),

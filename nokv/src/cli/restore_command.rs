@@ -146,7 +146,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
     if job.phase() == Phase::Aborted && !(args.abort || args.status) {
         return Err(Failure::refused("the restore was aborted").after_change(ABORTED));
     }
-    if may_lack_keys(&job) && !args.status {
+    if job.may_lack_keys() && !args.status {
         let advice = "the restored keys are open to clients; restore the backup again, under another name or into a \
                       new cluster";
         return Err(Failure::refused(RECOVERED).after_change(advice));
@@ -340,17 +340,13 @@ fn is_over(job: &RestoreJob) -> bool {
     job.preview.is_some() || matches!(job.phase(), Phase::Done | Phase::Aborted)
 }
 
-fn may_lack_keys(job: &RestoreJob) -> bool {
-    job.phase() == Phase::Done && job.recoveries > 0
-}
-
 fn state(job: &RestoreJob) -> &'static str {
     match job.phase() {
         _ if job.id == 0 => "none",
         Phase::Checking => "checking",
         Phase::Writing => "writing",
         Phase::Opening => "opening",
-        _ if may_lack_keys(job) => "incomplete",
+        _ if job.may_lack_keys() => "incomplete",
         Phase::Done => "done",
         Phase::Removing | Phase::Releasing => "aborting",
         Phase::Aborted => "aborted",
@@ -376,7 +372,7 @@ fn describe(job: &RestoreJob) -> String {
     let progress = format!("files: {files_done} of {files} ({size} uncompressed), records: {records}");
     match job.phase() {
         _ if job.id == 0 => "this cluster has run no restore".to_owned(),
-        _ if may_lack_keys(job) => format!("the restore of {what} has ended, but {RECOVERED}"),
+        _ if job.may_lack_keys() => format!("the restore of {what} has ended, but {RECOVERED}"),
         Phase::Done => format!("restored {what}\n{}\n{progress}", moments(job)),
         Phase::Aborted => format!("aborted the restore of {what}"),
         _ => format!("the restore of {what} is unfinished ({})\n{progress}", state(job)),

@@ -3,6 +3,7 @@
 
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, LogBatch, LogOp, RaftLog, ReadView, WriteBatch};
 use nokv_proto::metapb::{PeerRole, Region};
+use nokv_proto::nokvpb::RestoreJob;
 use nokv_transport::{RegionId, StoreId};
 use raft::eraftpb::HardState;
 
@@ -11,9 +12,6 @@ use super::{RecoveryError, require};
 use crate::marks::{MarksRecord, RegionMarks, StandbyMark, intersection};
 use crate::records::{ApplyRecord, Liveness, RegionRecord, delete_applied, encode_hard_state};
 use crate::{RegionExt as _, StoreError};
-
-/// A restore marks ranges with its id, and in later phases with the next two numbers.
-const IDS_PER_RESTORE: u64 = 3;
 
 /// The regions that take the place of a replica, or of none.
 pub(super) struct Rewrite<'a> {
@@ -73,7 +71,7 @@ impl Rewrite<'_> {
         }
         let mut marks = RegionMarks::clone(&stored);
         if let Some(id) = self.unfinished_restore {
-            let kept = id..id.saturating_add(IDS_PER_RESTORE);
+            let kept = RestoreJob::mark_ids(id);
             let ended = marks.restoring.iter().map(|mark| mark.restore).filter(|restore| !kept.contains(restore));
             marks.finished = ended.fold(marks.finished, u64::max);
             marks.restoring.retain(|mark| kept.contains(&mark.restore));

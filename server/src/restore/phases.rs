@@ -282,12 +282,7 @@ fn step_of(job: &RestoreJob, step: Step, mapping: &RestoreMapping) -> RestoreSte
 
 /// The id in the marks during the job's phase.
 fn mark_id(job: &RestoreJob) -> u64 {
-    match job.phase() {
-        _ if failpoint::is_on(RESTORE_WITHOUT_FENCE) => job.id,
-        Phase::Checking => job.id,
-        Phase::Writing | Phase::Opening | Phase::Done => job.id + 1,
-        Phase::Removing | Phase::Releasing | Phase::Aborted => job.id + 2,
-    }
+    if failpoint::is_on(RESTORE_WITHOUT_FENCE) { job.id } else { job.mark_id() }
 }
 
 /// Returns the size of the file, and the records written.

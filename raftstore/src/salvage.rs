@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use nokv_engine::{Engine, WriteBatch};
+use nokv_engine::{Engine, KeyRange, WriteBatch};
 use nokv_transport::RegionId;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::entry::Payload;
-use crate::marks::{Instruction, RegionMarks, RestoreMark};
+use crate::marks::{Instruction, MarksRecord, RegionMarks, RestoreMark, StandbyMark};
 use crate::records::{ApplyRecord, INITIAL_INDEX, Liveness};
 use crate::{RegionExt as _, StoreError, load_regions};
 
@@ -21,8 +21,8 @@ use crate::{RegionExt as _, StoreError, load_regions};
 pub struct Replay {
     /// By region: its applied index, and its epoch version there.
     applied: BTreeMap<u64, (u64, u64)>,
-    /// The restore marks of all regions.
-    marks: RegionMarks,
+    /// The marks of all regions, as if they were one.
+    marks: MarksRecord,
 }
 
 /// Entries that are missing from a region's log.
@@ -42,14 +42,16 @@ impl Replay {
     /// # Errors
     /// A region record is invalid.
     pub fn new(records: &impl Engine) -> Result<Self, StoreError> {
-        let (view, mut applied, mut marks) = (records.view(), BTreeMap::new(), RegionMarks::default());
+        let (view, mut applied, mut marks) = (records.view(), BTreeMap::new(), MarksRecord::default());
         for (id, record) in load_regions(records)? {
             let index = match record.liveness {
                 Liveness::Merged(_) => u64::MAX,
                 _ => ApplyRecord::load(&view, id).map_or(INITIAL_INDEX, |apply| apply.applied_index),
             };
-            if index != u64::MAX {
-                marks.restoring.extend(RegionMarks::load(&view, id)?.within(record.region.range()));
+            // A removed region has no marks, and its keys are another's.
+            let own = if index == u64::MAX { MarksRecord::default() } else { MarksRecord::load(&view, id)? };
+            if own != MarksRecord::default() {
+                marks = marks.with_region(&own, record.region.range());
             }
             applied.insert(id.0, (index, record.region.epoch().version));
         }
@@ -59,6 +61,16 @@ impl Replay {
     /// The ranges whose restore has not finished, after the entries that were applied so far.
     pub fn restoring(&self) -> &[RestoreMark] {
         &self.marks.restoring
+    }
+
+    /// Writes the marks of a new region that has all keys. It refuses the reads at old timestamps that the old regions
+    /// refused after a restore or a range deletion.
+    #[doc(hidden)]
+    pub fn put_marks(&self, region: RegionId, standby: StandbyMark, batch: &mut WriteBatch) {
+        let marks = self.marks.recovered(RegionMarks { standby, ..RegionMarks::default() });
+        if marks != MarksRecord::default() {
+            marks.put(region, batch);
+        }
     }
 
     /// True if the data lacks this entry.
@@ -100,9 +112,8 @@ impl Replay {
         }
         for batch in writes.values() {
             let (instruction, ops) = Instruction::of(batch).unzip();
-            if let Some(Ok(Some(marks))) = instruction.map(|it| it.check(&self.marks)) {
-                // `finished` is left at 0: it applies to one region, and these are the marks of all.
-                self.marks.restoring = marks.restoring;
+            if let Some(Ok(Some(marks))) = instruction.map(|it| self.marks.after(&it, KeyRange::ALL)) {
+                self.marks = marks.of_all_regions();
             }
             data.write(&WriteBatch::decode(ops.unwrap_or(batch))?, false)?;
         }
@@ -112,7 +123,7 @@ impl Replay {
 
 #[cfg(test)]
 mod tests {
-    use nokv_engine::{Cf, KeyRange, MemoryEngine};
+    use nokv_engine::{Cf, MemoryEngine};
     use nokv_proto::metapb::RegionEpoch;
 
     use super::*;

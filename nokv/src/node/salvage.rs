@@ -17,12 +17,13 @@ use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::RestoreJob;
 use nokv_proto::version::Version;
-use nokv_raftstore::marks::{RegionMarks, StandbyMark, StandbyState};
+use nokv_raftstore::marks::{StandbyMark, StandbyState};
 use nokv_raftstore::records::{Liveness, RegionRecord};
 use nokv_raftstore::salvage::{Gap, Replay};
 use nokv_raftstore::{ClusterVersion, PLACEMENT_REGION, StoreIdent, bootstrap, load_regions, take_over};
 use nokv_server::access::salvage_table;
 use nokv_server::placement::region_of;
+use nokv_transport::RegionId;
 use prost::Message as _;
 
 use super::consistency::RAFT_LOG_DIRECTORY;
@@ -99,9 +100,8 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     let encodes_raw_v2 = old.values().all(|record| record.region.encodes_raw_v2);
     let (region, directory) = (Region { encodes_raw_v2, ..layout::whole_region(store, &[]) }, salvage.directory());
     let mut batch = WriteBatch::new();
-    if let Some(epoch) = state.as_ref().and_then(|state| state.salvage_standby(&mut batch)) {
-        close_standby(region.id, epoch, salvage)?;
-    }
+    let standby_epoch = state.as_ref().and_then(|state| state.salvage_standby(&mut batch));
+    write_marks(RegionId(region.id), &replay, standby_epoch, salvage)?;
     let log = RecoveredLog::read(directory.join(RAFT_LOG_DIRECTORY))?;
     take_over(
         &FileRaftLog::resume(log, &FileLogOptions::default(), salvage.engine.clone())?,
@@ -141,8 +141,7 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
 
 /// The column families to which the restore with this id in its marks writes; all, if placement has lost that job.
 fn restored_families(last: Option<&RestoreJob>, mark_id: u64) -> Vec<Cf> {
-    // A job has one id for each of its three stages.
-    let job = last.filter(|job| (job.id..=job.id.saturating_add(2)).contains(&mark_id));
+    let job = last.filter(|job| RestoreJob::mark_ids(job.id).contains(&mark_id));
     let Some(job) = job else { return Cf::DATA.to_vec() };
     let is_restored = |cf: &Cf| {
         job.mappings.iter().any(|mapping| match cf {
@@ -189,11 +188,13 @@ fn reserve_keyspaces(salvage: &mut Salvage, placement: &MemoryEngine, batch: &mu
 }
 
 /// A standby has parts of transactions above its resolved timestamp, so it stays closed to clients.
-fn close_standby(region: u64, epoch: u64, salvage: &mut Salvage) -> Result<()> {
-    let standby = StandbyMark { epoch, state: StandbyState::Standby, ..StandbyMark::default() };
-    let mut batch = WriteBatch::new();
-    batch.put(Cf::Raft, &raft_keys::marks_key(region), &RegionMarks { standby, ..RegionMarks::default() }.encode());
-    salvage.report.findings.push(Finding::new(Affected::Metadata(STANDBY_INCOMPLETE), "the node was a standby"));
+fn write_marks(region: RegionId, replay: &Replay, standby_epoch: Option<u64>, salvage: &mut Salvage) -> Result<()> {
+    let (mut standby, mut batch) = (StandbyMark::default(), WriteBatch::new());
+    if let Some(epoch) = standby_epoch {
+        standby = StandbyMark { epoch, state: StandbyState::Standby, ..standby };
+        salvage.report.findings.push(Finding::new(Affected::Metadata(STANDBY_INCOMPLETE), "the node was a standby"));
+    }
+    replay.put_marks(region, standby, &mut batch);
     Ok(salvage.engine.write(&batch, true)?)
 }
 

@@ -98,3 +98,33 @@ fn the_unfinished_restore_of_a_prefix_costs_no_raw_keys() {
     assert_eq!(node.ask(&["scan"]).unwrap(), "old/1\tfirst\nold/2\tsecond\n");
     assert_eq!(node.ask(&["get", "--raw", "orders/7"]).unwrap(), "kept\n");
 }
+
+#[test]
+fn reads_from_before_a_restore_stay_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let [workdir, backups] = ["data", "backups"].map(|name| folder.path().join(name));
+    let location = format!("file://{}", backups.display());
+    let node = Suspect::start(&workdir, None, &["--backup-location", location.as_str()]).unwrap();
+    let ask = |node: &Suspect, words: &str| node.ask(&words.split(' ').collect::<Vec<_>>());
+    for words in ["put old/1 first", "region split 1 m", "backup create"] {
+        ask(&node, words).unwrap();
+    }
+    let written: serde_json::Value = serde_json::from_str(&ask(&node, "put other 1 --json").unwrap()).unwrap();
+    let before = written["commit_ts"].as_u64().unwrap();
+    ask(&node, "restore --prefix old/ --as copy/").unwrap();
+    ask(&node, "restore --prefix old/ --as twin/").unwrap();
+    drop(node);
+    // The second time, the restores are only in the Raft log.
+    for name in ["new", "replayed"] {
+        let new = folder.path().join(name);
+        db(&workdir, &["salvage", new.to_str().unwrap()]).unwrap();
+        let node = Suspect::start(&new, None, &[]).unwrap();
+        for key in ["copy/1", "twin/1"] {
+            assert_eq!(ask(&node, &format!("get {key}")).unwrap(), "first\n");
+            let refusal = ask(&node, &format!("get {key} --at {before}")).unwrap_err();
+            assert!(refusal.contains("before their restore"), "{name}: {refusal}");
+        }
+        assert_eq!(ask(&node, &format!("get old/1 --at {before}")).unwrap(), "first\n");
+        Files::read(&workdir).of_kind("*.log").for_each(|log| fs::write(workdir.join(log), []).unwrap());
+    }
+}

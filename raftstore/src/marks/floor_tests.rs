@@ -1,5 +1,5 @@
 //! The floors against a model that remembers, for each key, all timestamps at which a read would be wrong. It runs
-//! restores, range deletions, late commits, recoveries, splits and merges, until there are too many floors to keep.
+//! restores, range deletions, late commits, recoveries, salvages, splits and merges, until floors must be joined.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -98,6 +98,16 @@ impl Model {
         }
     }
 
+    /// Makes one region of all, as a salvage does.
+    fn salvage(&mut self) {
+        let mut regions = Vec::from_iter(&self.regions);
+        self.random.shuffle(&mut regions);
+        let add =
+            |all: MarksRecord, (&start, own)| all.with_region(own, KeyRange::new(&[start], &[self.end_of(start)]));
+        let all = regions.into_iter().fold(MarksRecord::default(), add);
+        self.regions = [(0, all.recovered(RegionMarks::default()))].into();
+    }
+
     /// Every wrong read is refused. Others are refused only if they are older than the recent floors.
     fn check(&self) -> Result<(), String> {
         let recent = self.raised.iter().nth_back(FLOORS_MAX / 4).copied().unwrap_or(0);
@@ -144,6 +154,9 @@ fn run(seed: u64) -> Result<(), String> {
         }
         let deleted = model.some_keys();
         model.step((Step::Erase, 0), &deleted, 0);
+        if model.random.u8(..10) == 0 {
+            model.salvage();
+        }
         model.check()?;
     }
     Ok(())

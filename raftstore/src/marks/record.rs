@@ -9,7 +9,7 @@ use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, failpoint, raft_keys};
 use nokv_transport::RegionId;
 
 use super::floors::Floors;
-use super::{Instruction, RegionMarks, StandbyState, Step};
+use super::{Instruction, RegionMarks, StandbyMark, StandbyState, Step};
 use super::{being_restored, get_part, intersection, outside, put_part};
 use crate::{RegionError, StoreError};
 
@@ -256,6 +256,24 @@ impl MarksRecord {
         let mut spans = [one.spans(of_one), other.spans(of_other)].concat();
         spans.sort_by(|one, other| one.start.cmp(&other.start));
         Self { restored, erased, ..Self::new(marks, spans) }
+    }
+
+    /// For a record of all keys: what `region`'s record says takes the place of what this one says about `range`.
+    pub(crate) fn with_region(&self, region: &Self, range: KeyRange<'_>) -> Self {
+        let ([before, after], mut all) = (outside(range), region.of_all_regions());
+        if let Some(before) = before {
+            all = Self::merged((self, before), (&all, range));
+        }
+        if let Some(after) = after {
+            all = Self::merged((&all, KeyRange::new(&[], range.end)), (self, after));
+        }
+        all
+    }
+
+    /// Without what holds for one region only, and would refuse the steps of others.
+    pub(crate) fn of_all_regions(&self) -> Self {
+        let marks = RegionMarks { finished: 0, standby: StandbyMark::default(), ..RegionMarks::clone(self) };
+        Self { marks: Arc::new(marks), ..self.clone() }
     }
 
     /// The stored form.

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs three nodes with --memory-limit under a mixed load whose data does not fit into the limit: small and large
-# writes, transactions, gets and scans. Ends with 0 only if every workload has run, every node is alive and serves, and
-# the peak of its resident memory, as the kernel recorded it, is within the limit.
+# writes, transactions, gets and scans. Each node is paused once, and then catches up. Ends with 0 only if every
+# workload has run, every node is alive and serves, and the peak of its resident memory, as the kernel recorded it, is
+# within the limit.
 set -euo pipefail
 
 usage() {
@@ -37,6 +38,7 @@ fail() { echo "FAIL $*" && exit 1; }
 clean_up() {
   local status=$? pid
   for pid in "${LOADS[@]}"; do kill "$pid" 2>/dev/null || true; done
+  kill -CONT "${NODE_PID[@]}" 2>/dev/null || true
   nodes_stop_all || status=1
   exit "$status"
 }
@@ -68,6 +70,18 @@ check_memory() {
   done
 }
 
+# The pauses are spread over the load, and take a twentieth of it each.
+pause_each_node() {
+  local store
+  for store in "${NODES[@]}"; do
+    sleep "$((SECONDS_OF_LOAD / (NODE_COUNT + 2)))"
+    say "Pausing $store for $((SECONDS_OF_LOAD / 20)) s"
+    kill -STOP "${NODE_PID[$store]}"
+    sleep "$((SECONDS_OF_LOAD / 20))"
+    kill -CONT "${NODE_PID[$store]}"
+  done
+}
+
 main() {
   local name data=(--keys "$((LIMIT_MIB * 512))" --value-bytes 3000 --key-bytes 20)
   NOKV=$(build_nokv "$PROFILE")
@@ -86,6 +100,7 @@ main() {
   load small-puts "$SECONDS_OF_LOAD" raw-put --keys 1000000 --no-load --clients 64
   load large-puts "$SECONDS_OF_LOAD" raw-put --keys 200 --key-bytes 12 --value-bytes 1000000 --no-load \
     --clients 32 --rate 10
+  pause_each_node
   for name in "${!LOADS[@]}"; do
     wait "${LOADS[$name]}" || fail "$name: $(<"$WORKDIR/$name.txt")"
     unset "LOADS[$name]"

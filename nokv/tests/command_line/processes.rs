@@ -35,6 +35,15 @@ fn a_node_and_a_gateway_run_from_a_file_and_variables() {
 }
 
 #[test]
+fn a_node_with_a_memory_limit_uses_no_huge_pages() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &["--memory-limit", "512"]);
+    node.logs("memory is limited");
+    let status = fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
+#[test]
 fn a_node_names_the_data_directories_that_it_does_not_use() {
     let folder = TempDir::new().unwrap();
     let [file, of_file, of_variable, used] = ["nokv.toml", "a", "b", "c"].map(|name| folder.path().join(name));

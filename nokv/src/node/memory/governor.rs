@@ -1,10 +1,11 @@
 //! What a node does about its resident memory, as a function of the last measurement.
 //! Each threshold is left at a lower level than it is entered, so that the node does not oscillate.
 
-/// In percent of the limit: the block cache shrinks from here on, …
-const SHRINK_FROM: u64 = 85;
-/// … and grows again below this.
-const GROW_BELOW: u64 = 75;
+/// In percent of the limit: the block cache shrinks from here on. The rest is for the queues, which all fill between
+/// two measurements when a stalled disk resumes.
+const SHRINK_FROM: u64 = 75;
+/// It grows again below this.
+const GROW_BELOW: u64 = 70;
 /// Writes and large reads are rejected from here on, …
 const REJECT_FROM: u64 = 93;
 /// … until the memory is below this.
@@ -120,6 +121,16 @@ mod tests {
     }
 
     #[test]
+    fn a_full_cache_leaves_room_for_four_queues_that_fill_at_once() {
+        let (mut governor, mut capacity) = (Governor::new(LIMIT), CACHE);
+        let others = 44_000;
+        for _ in 0..100 {
+            capacity = governor.decide(others + capacity, Cache { capacity, used: capacity }).cache_capacity;
+        }
+        assert!(others + capacity + 4 * LIMIT / 20 <= LIMIT && capacity > CACHE / 2, "{capacity}");
+    }
+
+    #[test]
     fn a_cache_that_is_set_far_above_the_limit_shrinks_below_it() {
         let decision = Governor::new(LIMIT).decide(95_000, Cache { capacity: 16 * LIMIT, used: 70_000 });
         assert!(decision.cache_capacity < 60_000, "{decision:?}");
@@ -128,18 +139,18 @@ mod tests {
     #[test]
     fn the_cache_shrinks_before_requests_are_rejected() {
         let (mut governor, mut capacity) = (Governor::new(LIMIT), CACHE);
-        let steps = [84_999, 85_000, 92_999, 93_000, 90_000, 89_999].map(|resident| {
+        let steps = [74_999, 75_000, 92_999, 93_000, 90_000, 89_999].map(|resident| {
             capacity = governor.decide(resident, Cache { capacity, used: capacity }).cache_capacity;
             (capacity, governor.pressure())
         });
-        assert_eq!(steps, [(CACHE, 0), (35_000, 1), (22_001, 1), (9_001, 2), (2_500, 2), (2_500, 1)]);
+        assert_eq!(steps, [(CACHE, 0), (37_000, 1), (16_001, 1), (2_500, 2), (2_500, 2), (2_500, 1)]);
     }
 
     #[test]
     fn a_size_that_an_operator_sets_is_the_one_to_return_to() {
         let mut governor = Governor::new(LIMIT);
         governor.decide(90_000, Cache { capacity: CACHE, used: CACHE });
-        let mut capacity = governor.decide(90_000, Cache { capacity: 20_000, used: 20_000 }).cache_capacity;
+        let mut capacity = governor.decide(82_000, Cache { capacity: 20_000, used: 20_000 }).cache_capacity;
         assert_eq!(capacity, 10_000);
         for _ in 0..500 {
             capacity = governor.decide(0, Cache { capacity, used: 0 }).cache_capacity;

@@ -62,6 +62,10 @@ impl MemoryWatch {
     /// Runs until the task is cancelled.
     pub(in crate::node) async fn run(self, executor: Executor<RocksEngine>, log: Logger) {
         let Some(limit) = self.limit else { return };
+        // The allocator asks for huge pages, which stay resident as a whole while a part of them is in use.
+        if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
+            warn!(log, "cannot disable transparent huge pages; less memory is left for caches"; "error" => %error);
+        }
         executor.raftstore().limit_observers(queue_bytes(limit));
         nokv_gateway::limit_memory(queue_bytes(limit));
         let (engine, mut governor) = (executor.raftstore().engine(), Governor::new(limit as u64));

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures_util::future::{Either, ready};
 use nokv_percolator::Timestamp;
 use nokv_proto::errors::released;
 use nokv_proto::kvrpcpb;
@@ -17,8 +18,7 @@ use super::two_phase::{CommitTs, TwoPhase};
 use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::Budget;
-use crate::routing::region_cache::contains;
-use crate::routing::spread::{Batch, Located as _, OnError, Step};
+use crate::routing::spread::{Batch, OnError, Step};
 
 /// Result of phase one, with the keys that it may have left locked.
 pub(crate) struct Prewritten {
@@ -89,14 +89,7 @@ impl Client {
         budget: &Budget,
     ) -> Prewritten {
         let answers = Mutex::new(Answers::default());
-        let send = |batch| self.prewrite_batch(transaction, own, batch, &answers);
-        let outcome = match self.prewrite_stages(transaction, budget).await {
-            Ok((first, others)) => match self.spread(first, budget, OnError::Stop, send).await {
-                Ok(()) if !others.is_empty() => self.spread(others, budget, OnError::Stop, send).await,
-                outcome => outcome,
-            },
-            Err(error) => Err(error),
-        };
+        let outcome = self.prewrite_in_stages(transaction, own, budget, &answers).await;
         let answers = answers.into_inner();
         let decided = outcome.as_ref().ok().and_then(|()| answers.decided());
         let Answers { touched: keys, could_decide, bound, is_bound_unknown, .. } = answers;
@@ -104,19 +97,29 @@ impl Client {
         Prewritten { outcome, keys, decided, could_decide, bound }
     }
 
-    /// The mutations that are sent at once, and those that follow if these succeed. A call that may be repeated begins
-    /// with its primary's region: if other values are committed with its start timestamp, further locks commit too.
-    async fn prewrite_stages(
+    /// A call that may be repeated sends the batch of its primary first, and the others if that succeeds: if other
+    /// values are committed with its start timestamp, further locks would commit too.
+    async fn prewrite_in_stages(
         &self,
         transaction: &TwoPhase,
+        own: Option<&OwnTimestamp>,
         budget: &Budget,
-    ) -> Result<(Vec<LocatedMutation>, Vec<LocatedMutation>)> {
+        answers: &Mutex<Answers>,
+    ) -> Result<()> {
+        let send = |batch| self.prewrite_batch(transaction, own, batch, answers);
         if !transaction.may_be_repeated {
-            return Ok((transaction.mutations.clone(), Vec::new()));
+            return self.spread(transaction.mutations.clone(), budget, OnError::Stop, send).await;
         }
-        let mut budget = budget.clone();
-        let route = self.inner.router.locate(transaction.primary.encoded(), &mut budget).await?;
-        Ok(transaction.mutations.iter().cloned().partition(|item| contains(&route.region, item.encoded())))
+        let others = Mutex::new(Vec::new());
+        let send_primary = |batch: Batch<LocatedMutation>| {
+            if batch.items.iter().any(|item| item.key.user == transaction.primary.user) {
+                return Either::Left(send(batch));
+            }
+            others.lock().extend(batch.items);
+            Either::Right(ready(Ok(Step::Done)))
+        };
+        self.spread(transaction.mutations.clone(), budget, OnError::Stop, send_primary).await?;
+        self.spread(others.into_inner(), budget, OnError::Stop, send).await
     }
 
     async fn prewrite_batch(

@@ -293,13 +293,17 @@ async fn a_call_with_the_start_timestamp_of_another_locks_no_further_key() {
         let client = cluster.client();
         let (start_ts, commit_ts) = (Timestamp(100), Timestamp(150));
         client.mutate("apple", vec![Mutation::put("apple", "1")], start_ts, commit_ts, 3_000).await.unwrap();
-        let others = vec![Mutation::put("apple", "2"), Mutation::put("kiwi", "2")];
+        // One in another region, and one that is too large for the primary's request.
+        let further = [Mutation::put("kiwi", "2"), Mutation::put("apricot", vec![2; 300 << 10])];
+        let others = [&[Mutation::put("apple", "2")], &further[..]].concat();
         if by_mutate {
             client.mutate("apple", others, start_ts, commit_ts, 3_000).await.unwrap_err();
         } else {
             client.two_phase_commit("apple", others, start_ts).await.unwrap_err();
         }
         client.drain().await;
-        assert_eq!(client.get("kiwi").await.unwrap(), None, "by mutate: {by_mutate}");
+        for Mutation { key, .. } in further {
+            assert!(client.get(&key).await.unwrap().is_none(), "{key:?}, by mutate: {by_mutate}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use crate::entry::Payload;
-use crate::marks::{Instruction, MarksRecord, RegionMarks, RestoreMark, StandbyMark};
+use crate::marks::{Instruction, MarksRecord, RegionMarks, RestoreMark, StandbyMark, StandbyState, Step};
 use crate::records::{ApplyRecord, INITIAL_INDEX, Liveness};
 use crate::{RegionExt as _, StoreError, load_regions};
 
@@ -23,6 +23,8 @@ pub struct Replay {
     applied: BTreeMap<u64, (u64, u64)>,
     /// The marks of all regions, as if they were one.
     marks: MarksRecord,
+    /// The versions that some region has not received as a standby. It has no epoch or state.
+    uncopied: StandbyMark,
 }
 
 /// Entries that are missing from a region's log.
@@ -42,7 +44,7 @@ impl Replay {
     /// # Errors
     /// A region record is invalid.
     pub fn new(records: &impl Engine) -> Result<Self, StoreError> {
-        let (view, mut applied, mut marks) = (records.view(), BTreeMap::new(), MarksRecord::default());
+        let (view, mut replay) = (records.view(), Self::default());
         for (id, record) in load_regions(records)? {
             let index = match record.liveness {
                 Liveness::Merged(_) => u64::MAX,
@@ -51,11 +53,23 @@ impl Replay {
             // A removed region has no marks, and its keys are another's.
             let own = if index == u64::MAX { MarksRecord::default() } else { MarksRecord::load(&view, id)? };
             if own != MarksRecord::default() {
-                marks = marks.with_region(&own, record.region.range());
+                replay.marks = replay.marks.with_region(&own, record.region.range());
+                replay.note_uncopied(own.standby.copied_at, &own.standby.skipped);
             }
-            applied.insert(id.0, (index, record.region.epoch().version));
+            replay.applied.insert(id.0, (index, record.region.epoch().version));
         }
-        Ok(Self { applied, marks })
+        Ok(replay)
+    }
+
+    fn note_uncopied(&mut self, copied_at: u64, skipped: &[(u64, u64)]) {
+        self.uncopied =
+            StandbyMark { copied_at: self.uncopied.copied_at.max(copied_at), ..self.uncopied }.skip(skipped);
+    }
+
+    /// True if the store is or was a standby, and lacks versions of its primary. Only a standby mark records that.
+    #[doc(hidden)]
+    pub fn was_copied(&self) -> bool {
+        self.uncopied != StandbyMark::default()
     }
 
     /// The ranges whose restore has not finished, after the entries that were applied so far.
@@ -64,9 +78,10 @@ impl Replay {
     }
 
     /// Writes the marks of a new region that has all keys. It refuses the reads at old timestamps that the old regions
-    /// refused after a restore or a range deletion.
+    /// refused after a restore or a range deletion and, if it gets a standby mark with `role`, after a copy.
     #[doc(hidden)]
-    pub fn put_marks(&self, region: RegionId, standby: StandbyMark, batch: &mut WriteBatch) {
+    pub fn put_marks(&self, region: RegionId, role: Option<(StandbyState, u64)>, batch: &mut WriteBatch) {
+        let standby = role.map(|(state, epoch)| StandbyMark { state, epoch, ..self.uncopied }).unwrap_or_default();
         let marks = self.marks.recovered(RegionMarks { standby, ..RegionMarks::default() });
         if marks != MarksRecord::default() {
             marks.put(region, batch);
@@ -115,6 +130,11 @@ impl Replay {
             if let Some(Ok(Some(marks))) = instruction.map(|it| self.marks.after(&it, KeyRange::ALL)) {
                 self.marks = marks.of_all_regions();
             }
+            match instruction {
+                Some(it) if it.step == Step::Copy => self.note_uncopied(it.timestamp, &[]),
+                Some(it) if it.step == Step::Sync => self.note_uncopied(0, &[(it.after_ts, it.timestamp)]),
+                _ => {}
+            }
             data.write(&WriteBatch::decode(ops.unwrap_or(batch))?, false)?;
         }
         Ok(gaps)
@@ -128,7 +148,6 @@ mod tests {
 
     use super::*;
     use crate::entry::{begin_write, split};
-    use crate::marks::Step;
 
     #[test]
     fn a_restore_that_began_in_the_log_is_unfinished_where_the_log_does_not_finish_it() {

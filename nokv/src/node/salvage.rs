@@ -17,7 +17,7 @@ use nokv_proto::keyspacepb::{KeyspaceMeta, KeyspaceState};
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::RestoreJob;
 use nokv_proto::version::Version;
-use nokv_raftstore::marks::{StandbyMark, StandbyState};
+use nokv_raftstore::marks::StandbyState;
 use nokv_raftstore::records::{Liveness, RegionRecord};
 use nokv_raftstore::salvage::{Gap, Replay};
 use nokv_raftstore::{ClusterVersion, PLACEMENT_REGION, StoreIdent, bootstrap, load_regions, take_over};
@@ -100,8 +100,7 @@ fn salvage_node(from: &Path, salvage: &mut Salvage) -> Result<SalvagedNode> {
     let encodes_raw_v2 = old.values().all(|record| record.region.encodes_raw_v2);
     let (region, directory) = (Region { encodes_raw_v2, ..layout::whole_region(store, &[]) }, salvage.directory());
     let mut batch = WriteBatch::new();
-    let standby_epoch = state.as_ref().and_then(|state| state.salvage_standby(&mut batch));
-    write_marks(RegionId(region.id), &replay, standby_epoch, salvage)?;
+    write_marks(RegionId(region.id), &replay, state.as_ref(), &mut batch, salvage)?;
     let log = RecoveredLog::read(directory.join(RAFT_LOG_DIRECTORY))?;
     take_over(
         &FileRaftLog::resume(log, &FileLogOptions::default(), salvage.engine.clone())?,
@@ -187,14 +186,23 @@ fn reserve_keyspaces(salvage: &mut Salvage, placement: &MemoryEngine, batch: &mu
     Ok(())
 }
 
-/// A standby has parts of transactions above its resolved timestamp, so it stays closed to clients.
-fn write_marks(region: RegionId, replay: &Replay, standby_epoch: Option<u64>, salvage: &mut Salvage) -> Result<()> {
-    let (mut standby, mut batch) = (StandbyMark::default(), WriteBatch::new());
-    if let Some(epoch) = standby_epoch {
-        standby = StandbyMark { epoch, state: StandbyState::Standby, ..standby };
+/// Writes the marks of the new region, and adds the record of replication that fits them to `of_placement`.
+fn write_marks(
+    region: RegionId,
+    replay: &Replay,
+    state: Option<&State>,
+    of_placement: &mut WriteBatch,
+    salvage: &mut Salvage,
+) -> Result<()> {
+    // A standby has parts of transactions above its resolved timestamp, so it stays closed to clients.
+    let role = if let Some(epoch) = state.and_then(|state| state.salvage_standby(of_placement)) {
         salvage.report.findings.push(Finding::new(Affected::Metadata(STANDBY_INCOMPLETE), "the node was a standby"));
-    }
-    replay.put_marks(region, standby, &mut batch);
+        Some((StandbyState::Standby, epoch))
+    } else {
+        replay.was_copied().then(|| (StandbyState::Open, State::salvage_former_standby(of_placement)))
+    };
+    let mut batch = WriteBatch::new();
+    replay.put_marks(region, role, &mut batch);
     Ok(salvage.engine.write(&batch, true)?)
 }
 

@@ -143,6 +143,28 @@ async fn a_store_whose_disk_precedes_the_fence_is_fenced_until_that_is_lifted() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_salvaged_former_standby_refuses_reads_below_its_copy_and_can_replicate_again() {
+    let [east, mut west] = pair();
+    let first = east.client.put("k", "1").await.unwrap();
+    east.client.put("k", "2").await.unwrap();
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    does(&west.command("replication promote --accept-loss"));
+    west.node.kill();
+    let [from, to] = ["node", "salvaged"].map(|name| west.data.path().join(name).display().to_string());
+    does(&format!("db --dir {from} salvage {to}"));
+    west.restart_from("salvaged");
+    assert_eq!(west.client.get_at("k", first).await.unwrap_err().code(), ErrorCode::SnapshotTooOld);
+    assert_eq!(west.client.get("k").await.unwrap().unwrap(), "2");
+
+    let id = &json(&west.command("cluster status"))["cluster_id"];
+    let north = Cluster::start(&["--disk-reserve-mib", "0"]);
+    north.client.put("n", "1").await.unwrap();
+    let _replicator =
+        spawn(&north.with(&west, &format!("start --overwrite --confirm-cluster {}", id.as_u64().unwrap())));
+    west.catches_up_with(&north).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_store_whose_disk_precedes_the_promotion_is_closed_until_it_is_accepted() {
     let [east, mut west] = pair();
     spawn(&east.with(&west, "start")).prints("streaming:");

@@ -204,6 +204,14 @@ impl State {
         Some(record.epoch)
     }
 
+    /// Writes the record of a cluster that is salvaged from a former standby, and returns its epoch.
+    #[doc(hidden)]
+    pub fn salvage_former_standby(batch: &mut WriteBatch) -> u64 {
+        let record = ReplicationRecord { epoch: 1, ..ReplicationRecord::default() };
+        Records(batch).replication(&record);
+        record.epoch
+    }
+
     fn put_replication(&mut self, mut record: ReplicationRecord, batch: &mut WriteBatch) {
         if self.cluster_version().require(Feature::Histories).is_err() {
             (record.source_history, record.source_receipt) = (0, 0);

@@ -9,7 +9,7 @@ use nokv_engine::{Cf, KeyRange, ReadView, WriteBatch, failpoint, raft_keys};
 use nokv_transport::RegionId;
 
 use super::floors::Floors;
-use super::{Instruction, RegionMarks, StandbyMark, StandbyState, Step};
+use super::{Instruction, RegionMarks, StandbyState, Step};
 use super::{being_restored, get_part, intersection, outside, put_part};
 use crate::{RegionError, StoreError};
 
@@ -270,9 +270,9 @@ impl MarksRecord {
         all
     }
 
-    /// Without what holds for one region only, and would refuse the steps of others.
+    /// Without what holds for one region only, and would refuse the steps of others or raise their floors.
     pub(crate) fn of_all_regions(&self) -> Self {
-        let marks = RegionMarks { finished: 0, standby: StandbyMark::default(), ..RegionMarks::clone(self) };
+        let marks = RegionMarks { restoring: self.restoring.clone(), ..RegionMarks::default() };
         Self { marks: Arc::new(marks), ..self.clone() }
     }
 

@@ -51,7 +51,7 @@ impl StandbyMark {
     }
 
     /// The mark with more intervals of skipped versions. If there are too many, the oldest are joined.
-    pub(super) fn skip(self, more: &[(u64, u64)]) -> Self {
+    pub(crate) fn skip(self, more: &[(u64, u64)]) -> Self {
         let mut all: Vec<_> = self.skipped.iter().chain(more).copied().filter(|(after, until)| after < until).collect();
         all.sort_unstable();
         all.dedup_by(|next, last| {

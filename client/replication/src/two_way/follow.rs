@@ -36,8 +36,8 @@ const ROUND_KEYS_MAX: usize = 4_096;
 const ROUND_BYTES_MAX: usize = 32 << 20;
 const ROUND_BYTES_MIN: usize = 1 << 20;
 const ROUND_TIME: Duration = Duration::from_secs(4);
-/// While rounds are small, timeouts are so many times as long. The feeds fill a slow link too, and after each error
-/// they begin again at the stored position, which does not move within a backlog.
+/// After an error, timeouts are so many times as long. The feeds fill a slow link too, and after each error they
+/// begin again at the stored position, which does not move within a backlog.
 const PATIENCE: u32 = 8;
 /// The feeds are not read while so many keys wait.
 const WAITING_KEYS_MAX: usize = 4 * ROUND_KEYS_MAX;

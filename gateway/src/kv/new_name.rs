@@ -13,14 +13,18 @@ use crate::waits::WAITS;
 /// The outcome of a transaction that may give out a name.
 pub(super) enum Named<T> {
     Done(T),
-    /// It has written nothing, and runs again after this time.
-    After(Duration),
+    /// It has written nothing, and runs again after `wait`, when the deletion at `deleted` is old enough.
+    After {
+        wait: Duration,
+        deleted: Timestamp,
+    },
 }
 
 /// Tells which names were deleted lately.
 pub(super) struct Names {
     client: Client,
-    has_waited: bool,
+    /// The last deletion that was waited for, or zero. Timestamps need not show the wait: a standby's can stand still.
+    waited_for: Timestamp,
 }
 
 impl Names {
@@ -35,12 +39,13 @@ impl Names {
             let deleted = match self.client.written_between(&key, then, now).await {
                 // A deletion may have been collected already. After a wait it is old enough.
                 Err(error) if matches!(error.refusal(), Some(Refusal::SnapshotTooOld { .. })) => {
-                    (!self.has_waited).then_some(now)
+                    self.waited_for.is_zero().then_some(now)
                 }
                 deleted => deleted?,
             };
-            if let Some(deleted) = deleted {
-                return Ok(Some(Named::After(Duration::from_millis(deleted.physical_ms() - then.physical_ms() + 1))));
+            if let Some(deleted) = deleted.filter(|deleted| *deleted > self.waited_for) {
+                let wait = Duration::from_millis(deleted.physical_ms() - then.physical_ms() + 1);
+                return Ok(Some(Named::After { wait, deleted }));
             }
         }
         Ok(None)
@@ -52,15 +57,17 @@ pub(super) async fn name_anew<T>(
     client: &Client,
     work: impl for<'t> Fn(&'t mut Transaction, Names) -> BoxFuture<'t, Result<Named<T>>>,
 ) -> Result<T> {
-    let mut has_waited = false;
+    let mut waited_for = Timestamp::ZERO;
     loop {
         match client
-            .run(|transaction, _attempt| work(transaction, Names { client: client.clone(), has_waited }))
+            .run(|transaction, _attempt| work(transaction, Names { client: client.clone(), waited_for }))
             .await?
         {
             Named::Done(done) => return Ok(done),
-            Named::After(wait) => tokio::time::sleep(wait).await,
+            Named::After { wait, deleted } => {
+                tokio::time::sleep(wait).await;
+                waited_for = deleted;
+            }
         }
-        has_waited = true;
     }
 }

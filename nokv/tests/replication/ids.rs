@@ -76,6 +76,20 @@ async fn redis_commands_that_change_nothing_create_no_database() {
     assert_eq!(redis(&other.redis, "SELECT 4;GET a"), "+OK 1");
 }
 
+/// Its timestamps stand still, so the deletion never grows old by them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_standby_without_a_replicator_refuses_to_create_a_bucket_that_was_just_deleted() {
+    let (east, west) = (Cluster::start(PORTS), Cluster::start(PORTS));
+    let ask = |site: &Cluster, method| request(&site.node.serves("http"), method, "/accounts/a/buckets/b", &[], "");
+    let replicator = spawn(&east.with(&west, "start"));
+    replicator.prints("streaming:");
+    assert_eq!(["PUT", "DELETE"].map(|method| ask(&east, method).status), [201, 204]);
+    west.catches_up_with(&east).await;
+    replicator.kill();
+    let refusal = ask(&west, "PUT").text();
+    assert!(refusal.contains("read_only"), "{refusal}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn names_are_looked_up_again_on_an_overwritten_cluster() {
     let (east, west) = (Cluster::start(PORTS), Cluster::start(PORTS));

@@ -62,9 +62,12 @@ fn answered<'a, T>(asked: impl Future<Output = Option<T>> + Send + 'a) -> BoxFut
 pub(super) fn site(sites: &Sites, side: Side, at: Side, clients: &[Client; 2]) -> Site {
     let (world, mut random) = (sites.world(side), sites.world(side).random());
     let control = SimControl(PlacementWay::new(world, sites.number(side, at)));
+    let (in_flight, batch_bytes) = (random.index(6) + 1, random.index(1_000) + 1);
+    // With a change or two for each round trip of a long link, a replicator would fall behind the writers for ever.
+    let needed = if batch_bytes < 300 { world.distance.lock().delay.as_millis() as usize / 10 + 1 } else { 1 };
     let options = Options {
-        in_flight: random.index(6) + 1,
-        batch_bytes: random.index(1_000) + 1,
+        in_flight: in_flight.max(needed),
+        batch_bytes,
         step_keys: u32::try_from(random.between(2, 60)).unwrap_or(2),
         ..Options::default()
     };

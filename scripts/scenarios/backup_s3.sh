@@ -204,7 +204,8 @@ sed "s/=$SECRET/=wrongsecret/" s3.env >wrong.env
 for id in $(nokv backup list --json | json "' '.join(str(b['id']) for b in reversed(it['backups']))"); do
   nokv backup delete "$id" --with-log
 done
-! s3 "$S3/backups?list-type=2&prefix=main%2F" | grep -o '<Key>[^<]*' || fail "files are left"
+# The cluster goes on owning the location.
+! s3 "$S3/backups?list-type=2&prefix=main%2F" | grep -o '<Key>[^<]*' | grep -v '>main/owners/' || fail "files are left"
 ! grep -e "$KEY_ID" -e "$SECRET" -e wrongsecret store-*.log store-*.out down.log wrong.log restore.log ||
   fail "credentials are shown"
 panics_check

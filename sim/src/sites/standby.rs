@@ -46,6 +46,8 @@ struct Story {
     traffic: Arc<Traffic>,
     random: Random,
     primary: Side,
+    /// True if garbage collection waits for the standby only briefly.
+    has_short_hold: bool,
     /// Writers and readers.
     clients: JoinSet<()>,
     /// Replicators and garbage collection.
@@ -55,7 +57,8 @@ struct Story {
 pub(super) async fn story(sites: &Arc<Sites>, plot: Plot, random: &mut Random) -> Result<(), String> {
     let (clients, services) = (JoinSet::new(), JoinSet::new());
     let (sites, traffic) = (sites.clone(), Traffic::new(sites));
-    let mut story = Story { sites, traffic, random: random.fork(), primary: Side::East, clients, services };
+    let mut story =
+        Story { sites, traffic, random: random.fork(), primary: Side::East, has_short_hold: false, clients, services };
     let status = story.sites.watch_status();
     if plot == Plot::Stalled {
         story.stall().await?;
@@ -117,6 +120,12 @@ impl Story {
         outcome
     }
 
+    async fn start_with(&mut self, hold_max: Option<Duration>) -> Result<(), String> {
+        let setup = Setup { hold_max, ..Setup::default() };
+        self.command("start", |primary, standby| async move { Link::new(primary, standby).start_with(setup).await })
+            .await
+    }
+
     /// Starts the traffic and the replication, and waits for the initial copy.
     async fn start(&mut self) -> Result<(), String> {
         self.traffic.begin(Side::East, &mut self.clients, &mut self.random);
@@ -128,9 +137,8 @@ impl Story {
         self.pause(600).await;
         // Garbage collection may pass the standby, which is then copied again.
         let hold_max = self.random.chance(200).then(|| self.random.millis(100, 2_000));
-        let setup = Setup { hold_max, ..Setup::default() };
-        self.command("start", |primary, standby| async move { Link::new(primary, standby).start_with(setup).await })
-            .await?;
+        self.has_short_hold = hold_max.is_some();
+        self.start_with(hold_max).await?;
         self.traffic.close(Side::West);
         self.traffic.history.lock().started = self.traffic.moment();
         self.traffic.begin(Side::West, &mut self.clients, &mut self.random);
@@ -336,6 +344,10 @@ impl Story {
             if deletions() == before {
                 break compared?;
             }
+        }
+        // It can be shorter than the usual lag, of which the status warns.
+        if has_standby && self.has_short_hold {
+            self.start_with(Some(Duration::from_secs(3_600))).await?;
         }
         // A former primary that has not rejoined has lost its standby for good.
         for (_, status) in status.into_iter().filter(|(side, _)| has_standby || *side == self.primary) {

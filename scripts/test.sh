@@ -18,13 +18,14 @@ With cargo-nextest, which scripts/install_check_tools.sh installs, tests of all 
 END
 }
 
-targets=() filters=()
+targets=() filters=() shown=()
 while (($# > 0)); do
   case $1 in
     --test) targets+=("$1" "${2:?--test needs a name}") && shift ;;
     --lib) targets+=("$1") ;;
     -h | --help) usage && exit 0 ;;
-    --ignored | --nocapture | [!-]*) filters+=("$1") ;;
+    --nocapture) shown=("$1") ;;
+    --ignored | [!-]*) filters+=("$1") ;;
     *) echo "test: unknown argument: $1" >&2 && usage >&2 && exit 2 ;;
   esac
   shift
@@ -42,9 +43,13 @@ runner=(test) selection=(--workspace --all-features --locked --no-fail-fast "${t
 if command -v cargo-nextest >/dev/null; then
   # Tests of processes mostly wait.
   runner=(nextest run --config-file scripts/nextest.toml --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 2))}")
-elif ((${#filters[@]} > 0)); then
-  # Unlike nextest, cargo succeeds if no test runs.
-  listed=$(scripts/cargo.sh test "${selection[@]}" --list)
-  [[ $listed == *": test"* ]] || { echo "test: no test matches the filter" >&2 && exit 4; }
+  runner+=("${shown[@]/--nocapture/--no-capture}")
+else
+  if ((${#filters[@]} > 0)); then
+    # Unlike nextest, cargo succeeds if no test runs.
+    listed=$(scripts/cargo.sh test "${selection[@]}" --list)
+    [[ $listed == *": test"* ]] || { echo "test: no test matches the filter" >&2 && exit 4; }
+  fi
+  selection+=("${shown[@]}")
 fi
 exec scripts/cargo.sh "${runner[@]}" "${selection[@]}"

@@ -154,6 +154,13 @@ class Testing(Machine):
         self.assertIn("--skip write_samples", self.shell('"$0/test.sh" --ignored').stdout)
         self.assertNotIn("--skip write_samples", self.shell('"$0/test.sh" --ignored write_samples').stdout)
 
+    def test_each_runner_is_told_in_its_own_way_to_show_output(self):
+        self.program("cargo", 'echo "$*"')
+        self.program("cargo-nextest", "")
+        self.assertRegex(self.shell('"$0/test.sh" --nocapture').stdout, r"^nextest .* --no-capture .* --$")
+        self.hide("cargo-nextest")
+        self.assertRegex(self.shell('"$0/test.sh" --nocapture').stdout, r"^test .* -- --nocapture$")
+
     def test_an_old_go_is_skipped_and_a_new_one_can_fail(self):
         self.program("go", '[[ $1 == env ]] && echo "go$RELEASE"')
         self.program("column", "exit 127")

@@ -26,6 +26,7 @@ async fn a_promoted_standby_is_complete_up_to_a_moment_to_which_the_former_prima
     assert_eq!((&promoted["fenced"], &east.status()["state"]), (&true.into(), &"fenced".into()));
     assert_eq!(east.client.put("fenced", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
     refuses(&east.command("replication abort-switchover"), "is fenced");
+    refuses(&east.command("restore --dry-run"), "is fenced");
     refuses(&east.with(&west, "start --overwrite"), "nokv replication stop");
     does(&east.command("replication stop"));
     east.client.put("lost", "v").await.unwrap();

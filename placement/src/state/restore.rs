@@ -52,6 +52,17 @@ impl State {
         known.iter().filter_map(|it| self.keyspace(it)).all(|it| it.id() == keyspace.id() && it.name == keyspace.name)
     }
 
+    /// Why no restore may begin here, if the cluster's part in replication forbids it.
+    #[doc(hidden)]
+    pub fn restore_obstacle(&self) -> Option<&'static str> {
+        let link = &self.replication;
+        if link.fenced {
+            return Some("this cluster is fenced: restore into the promoted one, or run `nokv replication stop` here");
+        }
+        (link.role() == Role::Standby || link.phase() == LinkPhase::Draining)
+            .then_some("this cluster is a standby, or is being switched over: restore into the primary")
+    }
+
     /// Decides `change`.
     ///
     /// # Errors
@@ -64,11 +75,8 @@ impl State {
                 if self.restore != expected && self.restore != job {
                     return Err(Refusal::Wrong("another command has continued the restore"));
                 }
-                let link = &self.replication;
-                if job.id != self.restore.id && (link.role() == Role::Standby || link.phase() == LinkPhase::Draining) {
-                    return Err(Refusal::Wrong(
-                        "this cluster is a standby, or is being switched over: restore into the primary",
-                    ));
+                if let Some(reason) = self.restore_obstacle().filter(|_| job.id != self.restore.id) {
+                    return Err(Refusal::Wrong(reason));
                 }
                 let is_whole = job.source.as_ref().is_some_and(|source| source.scope() == Scope::Cluster);
                 if is_whole && job.phase() == Phase::Opening && self.restore.phase() != Phase::Opening {

@@ -128,6 +128,9 @@ impl<E: Engine> Call<E> {
     /// Checks a new restore, and stores it in place of the `last` one.
     async fn begin(&mut self, mut source: RestoreSource, last: RestoreJob, is_preview: bool) -> Result<Accepted> {
         let (placement, locations) = (self.cluster.placement.clone(), &self.service.locations);
+        if let Some(reason) = placement.read_state(|state| state.restore_obstacle())? {
+            return refused(reason);
+        }
         let location = locations.resolve(&source.location)?.to_string();
         let plan = self.plan(locations.open(&location)?, &location, &source).await?;
         let destination = self.cluster.prepare(&source, &plan, &self.caller).await?;

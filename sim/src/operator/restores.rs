@@ -68,7 +68,9 @@ impl Story {
             self.audit().await?;
         }
         let Some((source, promised)) = self.choose_source() else { return Ok(()) };
-        let (must, backup) = (self.addr().is_new && promised.is_some(), source.backup);
+        // An empty primary may have been fenced.
+        let is_ready = self.addr().is_new && is_open(&self.addr().replication().await?);
+        let (must, backup) = (is_ready && promised.is_some(), source.backup);
         let tenants = Vec::from_iter(self.tenants.iter().map(|it| (*it, *it)));
         match self.restore(source, promised, &tenants).await? {
             Err(Failure::Refused(why)) if must && self.location_mut().backups.contains_key(&backup) => {

@@ -64,11 +64,16 @@ pub(super) fn report_to(map: &mut RegionMap, regions: Vec<Region>) -> Result<(),
 
 /// Waits until every region has equal replicas on three living stores, and no retired replica is left.
 pub(super) async fn replicate(world: &Arc<World>) -> Result<(), String> {
-    let (began, mut random) = (Instant::now(), world.random());
+    let (began, mut random, mut whole) = (Instant::now(), world.random(), Vec::new());
     loop {
         sleep(Duration::from_millis(200)).await;
-        let regions = serving(world).await?;
-        let mut missing = leader_regions(world).iter().try_for_each(|(leader, region)| is_whole(world, leader, region));
+        let (regions, mut missing) = (serving(world).await?, Ok(()));
+        // Followers apply a write after their leader, so under writes the regions need not be equal at the same moment.
+        for (leader, region) in leader_regions(world) {
+            if !whole.contains(&region) {
+                missing = missing.and(is_whole(world, &leader, &region).map(|()| whole.push(region)));
+            }
+        }
         for node in world.nodes() {
             // With placement, the nodes discard them.
             let released = if world.options.placement.is_some() { Vec::new() } else { node.handle.released_replicas() };

@@ -36,6 +36,12 @@ fn regions_are_recovered_with_all_that_their_survivors_held() {
     assert!(!counts.contains(&0), "the seeds miss a kind of case: {counts:?}");
 }
 
+/// A crash interrupts a rewrite, the survivor is lost after the recovery, and a second one chose the same term.
+#[test]
+fn a_second_recovery_has_a_higher_term_than_one_that_was_interrupted() {
+    assert!(run_all(1681..1682).interruptions > 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

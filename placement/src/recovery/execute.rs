@@ -251,8 +251,9 @@ impl<C: Cluster> Round<'_, C> {
         let regions = || reports().filter_map(|report| report.region.as_ref()).chain(&mapped);
         let version = regions().map(|region| region.epoch().version).fold(0, u64::max);
         let conf_ver = regions().map(|region| region.epoch().conf_ver).fold(0, u64::max);
-        // The version stands in for the term of an earlier recovery whose survivor is lost, too.
-        let term = reports().map(|report| report.term).fold(version, u64::max) + LEAP;
+        // The version stands in for the term of an earlier recovery whose survivor is lost, too. So the term must
+        // not leap more often than the version, as it would from the current term of an interrupted rewrite.
+        let term = reports().map(|report| report.last_term).fold(version, u64::max) + LEAP;
         Ok(Start {
             epoch: RegionEpoch { version: version + LEAP, conf_ver: conf_ver + LEAP },
             term,

@@ -153,7 +153,12 @@ fn executor_of(
 ) -> Executor<MemoryEngine> {
     let (fatal, store) = (world.clone(), handle.store_id());
     let on_failure = move |error: &MvccError| fatal.command_failed(store, error);
-    let options = ExecutorOptions { latch_slots: 64, ahead_of_clock_max: Duration::ZERO, ..ExecutorOptions::default() };
+    let mut options = ExecutorOptions { latch_slots: 64, ..ExecutorOptions::default() };
+    // Without a margin, new leaders skip lookups at once. Readers of two sites bring timestamps of the other's clock,
+    // which can move a commit ahead of this one's.
+    if world.distance.lock().delay.is_zero() {
+        options.ahead_of_clock_max = Duration::ZERO;
+    }
     let executor = Executor::new(handle.clone(), options, Arc::new(on_failure));
     if world.options.hosts.is_some() {
         return executor;

@@ -25,6 +25,8 @@ pub struct Replay {
     marks: MarksRecord,
     /// The versions that some region has not received as a standby. It has no epoch or state.
     uncopied: StandbyMark,
+    /// True if a region's record has the mark of a standby.
+    has_standby_mark: bool,
 }
 
 /// Entries that are missing from a region's log.
@@ -55,6 +57,7 @@ impl Replay {
             if own != MarksRecord::default() {
                 replay.marks = replay.marks.with_region(&own, record.region.range());
                 replay.note_uncopied(own.standby.copied_at, &own.standby.skipped);
+                replay.has_standby_mark |= own.standby.state == StandbyState::Standby;
             }
             replay.applied.insert(id.0, (index, record.region.epoch().version));
         }
@@ -70,6 +73,12 @@ impl Replay {
     #[doc(hidden)]
     pub fn was_copied(&self) -> bool {
         self.uncopied != StandbyMark::default()
+    }
+
+    /// True if a region's record has the mark of a standby.
+    #[doc(hidden)]
+    pub fn has_standby_mark(&self) -> bool {
+        self.has_standby_mark
     }
 
     /// The ranges whose restore has not finished, after the entries that were applied so far.

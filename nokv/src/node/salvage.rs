@@ -199,6 +199,11 @@ fn write_marks(
         salvage.report.findings.push(Finding::new(Affected::Metadata(STANDBY_INCOMPLETE), "the node was a standby"));
         Some((StandbyState::Standby, epoch))
     } else {
+        if replay.has_standby_mark() {
+            let cause =
+                "the node was a standby, but placement/ does not say so; its last transactions may be incomplete";
+            salvage.report.findings.push(Finding::new(Affected::LatestWrites, cause));
+        }
         replay.was_copied().then(|| (StandbyState::Open, State::salvage_former_standby(of_placement)))
     };
     let mut batch = WriteBatch::new();

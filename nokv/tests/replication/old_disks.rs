@@ -72,6 +72,9 @@ async fn a_standby_that_went_back_or_was_salvaged_is_copied_again() {
     let [from, to] = ["old", "salvaged"].map(|name| west.data.path().join(name).display().to_string());
     let (_, report, errors) = run(&["db", "--dir", &from, "salvage", &to]);
     assert!(report.contains("the standby is incomplete"), "{report}{errors}");
+    std::fs::remove_dir_all(format!("{from}/placement")).unwrap();
+    let (_, report, errors) = run(&["db", "--dir", &from, "salvage", &format!("{to}-without-placement")]);
+    assert!(report.contains("its last transactions may be incomplete"), "{report}{errors}");
     west.restart_from("salvaged");
     assert_eq!(west.client.raw_put("raw", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
     refuses(&west.command("replication promote --accept-loss"), "is incomplete");

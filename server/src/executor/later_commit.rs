@@ -160,7 +160,7 @@ impl<E: Engine> Authorized<'_, E> {
                     self.guard_commit(context, &command.commit.keys, (start_ts, commit_ts)).await?;
                     (command.commit.commit_ts, command.is_decided) = (commit_ts, true);
                 }
-                Err(KeyError::CommitTsExpired { .. }) if !command.may_raise && !command.is_decided => {
+                Err(KeyError::CommitTsExpired { min_commit_ts, .. }) if !command.may_raise && !command.is_decided => {
                     // Such a store would also commit its secondaries there.
                     if !self.all_stores_follow().await
                         && self.roll_back(context, &command.commit.keys, start_ts).await?
@@ -169,6 +169,10 @@ impl<E: Engine> Authorized<'_, E> {
                     }
                     // The lock's bound alone is safe too, so this does not depend on placement.
                     let now = self.max_ts_sync.timestamp().await.unwrap_or_default();
+                    // Unless it is in the future: reads there are served while placement does not respond.
+                    if !self.max_ts_sync.clock().has_reached(min_commit_ts) {
+                        self.until_passed(min_commit_ts).await?;
+                    }
                     (command.commit.commit_ts, command.may_raise) = (command.commit.commit_ts.max(now), true);
                 }
                 Err(error) => return Ok(Err(NotCommitted::Key(error))),

@@ -249,6 +249,31 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     assert!(rig.executor.max_ts_sync.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_in_the_future_during_an_outage_of_the_clock_moves_no_commit_there() {
+    let (rig, clock) = (Rig::start(ExecutorOptions::default()).await, Arc::new(SetClock::default()));
+    let owner = rig.executor.clone().with_oracle(clock.clone()).with_later_commits(true);
+    let (executor, at, keys) = (owner.unrestricted(), context(1), vec![Key::encode(b"a")]);
+    clock.set(10_000);
+    let start_ts = clock.timestamps(1).await.unwrap();
+    commit(&owner, "first", start_ts.0, 0).await;
+    clock.set(0);
+    assert_eq!(get(&owner, "a", start_ts.later(9_000).0).await, Ok(None));
+    let locks = Prewrite { min_commit_ts: start_ts.next(), ..prewrite(&["a"], start_ts.0) };
+    executor.write(&at, &locks).await.unwrap();
+    assert!(executor.push_above_reads(&at, &keys, (start_ts, &locks.primary)).await.unwrap());
+    let committed = async {
+        let asked = Commit { keys, start_ts, commit_ts: start_ts.next() };
+        let commit_ts = executor.commit_at_least(&at, asked, false).await.unwrap().unwrap();
+        assert!(clock.timestamps(1).await.is_ok_and(|next| next > commit_ts), "{commit_ts} is in the future");
+    };
+    let clock_returns = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        clock.set(20_000);
+    };
+    tokio::join!(committed, clock_returns);
+}
+
 /// The oracle comes back with a clock that is an hour ahead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unavailable_oracle_is_asked_again_before_a_timestamp_is_refused() {

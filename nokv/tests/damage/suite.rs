@@ -82,7 +82,14 @@ impl Cluster {
         if node.serves_anybody() {
             return Ok(Outcome::Wrong("permissions are off".to_owned()));
         }
-        let rows: BTreeSet<String> = node.ask(&["scan"])?.lines().map(str::to_owned).collect();
+        // A store that finds an older copy of its files begins a history, which ends a read that is in progress.
+        let rows = match node.ask(&["scan"]) {
+            Err(error) if error.contains("during the operation") && node.log().contains("older copy of its disk") => {
+                node.ask(&["scan"])
+            }
+            rows => rows,
+        };
+        let rows: BTreeSet<String> = rows?.lines().map(str::to_owned).collect();
         let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
         Ok(if node.serves_anybody() {
             Outcome::Wrong("permissions have gone off".to_owned())

@@ -234,17 +234,18 @@ async fn the_feed_finishes_decided_transactions_and_leaves_others_alone() {
         ..LockInfo::default()
     };
     let (feed, writer) = (cluster.client(), cluster.client());
-    let start_ts = writer.timestamp().await.unwrap();
+    let mut transaction = writer.begin().await.unwrap();
+    let start_ts = transaction.start_ts();
     // The primary is late, and the commit of the secondary never comes.
     cluster.fail(Fault::once("KvPrewrite", Effect::Swallow).in_region(1));
     cluster.fail(Fault::always("KvCommit", Effect::Swallow).in_region(3));
-    let mutations = vec![Mutation::put("apple", "1"), Mutation::put("quince", "1")];
+    ["apple", "quince"].into_iter().for_each(|key| transaction.put(key, "1").unwrap());
     let too_early = async {
         sleep(10 * LATENCY).await;
         feed.finish_decided_locks(vec![lock(start_ts)], cluster.now()).await;
         assert_eq!(cluster.locked(), ["quince"]);
     };
-    tokio::join!(writer.two_phase_commit("apple", mutations, start_ts), too_early).0.unwrap();
+    tokio::join!(transaction.commit(), too_early).0.unwrap();
     feed.finish_decided_locks(vec![lock(start_ts)], start_ts).await;
     assert_eq!((cluster.locked().len(), cluster.committed("quince").as_deref()), (0, Some("1")));
 }

@@ -83,7 +83,8 @@ async fn a_standby_without_a_replicator_refuses_to_create_a_bucket_that_was_just
     let ask = |site: &Cluster, method| request(&site.node.serves("http"), method, "/accounts/a/buckets/b", &[], "");
     let replicator = spawn(&east.with(&west, "start"));
     replicator.prints("streaming:");
-    assert_eq!(["PUT", "DELETE"].map(|method| ask(&east, method).status), [201, 204]);
+    // The second creation waits, so that the standby can look for the last deletion above its initial copy.
+    assert_eq!(["PUT", "DELETE", "PUT", "DELETE"].map(|method| ask(&east, method).status), [201, 204, 201, 204]);
     west.catches_up_with(&east).await;
     replicator.kill();
     let refusal = ask(&west, "PUT").text();

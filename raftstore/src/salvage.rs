@@ -23,10 +23,8 @@ pub struct Replay {
     applied: BTreeMap<u64, (u64, u64)>,
     /// The marks of all regions, as if they were one.
     marks: MarksRecord,
-    /// The versions that some region has not received as a standby. It has no epoch or state.
-    uncopied: StandbyMark,
-    /// True if a region's record has the mark of a standby.
-    has_standby_mark: bool,
+    /// Their standby marks, merged: the newest role, and all versions that some region has not received.
+    standby: StandbyMark,
 }
 
 /// Entries that are missing from a region's log.
@@ -56,29 +54,23 @@ impl Replay {
             let own = if index == u64::MAX { MarksRecord::default() } else { MarksRecord::load(&view, id)? };
             if own != MarksRecord::default() {
                 replay.marks = replay.marks.with_region(&own, record.region.range());
-                replay.note_uncopied(own.standby.copied_at, &own.standby.skipped);
-                replay.has_standby_mark |= own.standby.state == StandbyState::Standby;
+                replay.standby = replay.standby.merged(own.standby);
             }
             replay.applied.insert(id.0, (index, record.region.epoch().version));
         }
         Ok(replay)
     }
 
-    fn note_uncopied(&mut self, copied_at: u64, skipped: &[(u64, u64)]) {
-        self.uncopied =
-            StandbyMark { copied_at: self.uncopied.copied_at.max(copied_at), ..self.uncopied }.skip(skipped);
-    }
-
     /// True if the store is or was a standby, and lacks versions of its primary. Only a standby mark records that.
     #[doc(hidden)]
     pub fn was_copied(&self) -> bool {
-        self.uncopied != StandbyMark::default()
+        self.standby.copied_at != 0 || self.standby.skipped != StandbyMark::default().skipped
     }
 
-    /// True if a region's record has the mark of a standby.
+    /// True if the newest role in the records and the applied entries is that of a standby.
     #[doc(hidden)]
     pub fn has_standby_mark(&self) -> bool {
-        self.has_standby_mark
+        self.standby.state == StandbyState::Standby
     }
 
     /// The ranges whose restore has not finished, after the entries that were applied so far.
@@ -90,7 +82,8 @@ impl Replay {
     /// refused after a restore or a range deletion and, if it gets a standby mark with `role`, after a copy.
     #[doc(hidden)]
     pub fn put_marks(&self, region: RegionId, role: Option<(StandbyState, u64)>, batch: &mut WriteBatch) {
-        let standby = role.map(|(state, epoch)| StandbyMark { state, epoch, ..self.uncopied }).unwrap_or_default();
+        let standby =
+            role.map(|(state, epoch)| StandbyMark { state, epoch, opened_at: 0, ..self.standby }).unwrap_or_default();
         let marks = self.marks.recovered(RegionMarks { standby, ..RegionMarks::default() });
         if marks != MarksRecord::default() {
             marks.put(region, batch);
@@ -139,14 +132,25 @@ impl Replay {
             if let Some(Ok(Some(marks))) = instruction.map(|it| self.marks.after(&it, KeyRange::ALL)) {
                 self.marks = marks.of_all_regions();
             }
-            match instruction {
-                Some(it) if it.step == Step::Copy => self.note_uncopied(it.timestamp, &[]),
-                Some(it) if it.step == Step::Sync => self.note_uncopied(0, &[(it.after_ts, it.timestamp)]),
-                _ => {}
+            if let Some(instruction) = instruction {
+                self.standby = self.standby.merged(standby_mark_of(&instruction));
             }
             data.write(&WriteBatch::decode(ops.unwrap_or(batch))?, false)?;
         }
         Ok(gaps)
+    }
+}
+
+/// What an instruction adds to a standby mark. Its epoch is not checked: the regions may be at different ones.
+fn standby_mark_of(instruction: &Instruction<'_>) -> StandbyMark {
+    let (none, epoch) = (StandbyMark::default(), instruction.restore);
+    match instruction.step {
+        Step::MarkOpen => StandbyMark { state: StandbyState::Open, epoch, ..none },
+        Step::MarkDraining => StandbyMark { state: StandbyState::Draining, epoch, ..none },
+        Step::MarkStandby => StandbyMark { state: StandbyState::Standby, epoch, ..none },
+        Step::Copy => StandbyMark { copied_at: instruction.timestamp, ..none },
+        Step::Sync => none.skip(&[(instruction.after_ts, instruction.timestamp)]),
+        _ => none,
     }
 }
 
@@ -158,20 +162,35 @@ mod tests {
     use super::*;
     use crate::entry::{begin_write, split};
 
-    #[test]
-    fn a_restore_that_began_in_the_log_is_unfinished_where_the_log_does_not_finish_it() {
-        let steps = [(Step::Begin, b"a", b"z"), (Step::Finish, b"a", b"m")];
-        let entries = (1..).zip(steps).map(|(index, (step, start, end))| {
+    fn replayed(instructions: &[Instruction<'_>]) -> Replay {
+        let entries = (1..).zip(instructions).map(|(index, instruction)| {
             let mut data = Vec::new();
             begin_write(&mut data, RegionEpoch { version: 1, conf_ver: 1 });
-            let instruction = Instruction::of_range(step, 7, 1, KeyRange::new(start, end));
             data.extend(instruction.batch().as_slice());
             let entry = Entry { data: data.into(), ..Entry::default() };
             ((9, INITIAL_INDEX + index), entry.write_to_bytes().unwrap().into())
         });
         let mut replay = Replay::default();
         replay.apply(&entries.collect(), &MemoryEngine::new()).unwrap();
+        replay
+    }
+
+    #[test]
+    fn a_restore_that_began_in_the_log_is_unfinished_where_the_log_does_not_finish_it() {
+        let steps = [(Step::Begin, b"a", b"z"), (Step::Finish, b"a", b"m")];
+        let replay =
+            replayed(&steps.map(|(step, start, end)| Instruction::of_range(step, 7, 1, KeyRange::new(start, end))));
         assert_eq!(replay.restoring(), [RestoreMark { restore: 7, start: "m".into(), end: "z".into() }]);
+    }
+
+    #[test]
+    fn the_role_is_that_of_the_highest_epoch_in_the_log() {
+        let [demoted, promoted] =
+            [(Step::MarkStandby, 2), (Step::MarkOpen, 3)].map(|(step, epoch)| Instruction::of_standby(step, epoch, 50));
+        assert!(replayed(&[demoted]).has_standby_mark());
+        assert!(!replayed(&[demoted, promoted]).has_standby_mark());
+        assert!(!replayed(&[promoted, demoted]).has_standby_mark());
+        assert!(!replayed(&[demoted, promoted]).was_copied());
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl StandbyMark {
         if self.is_open() { Ok(()) } else { Err(changed()) }
     }
 
-    pub(super) fn merged(self, other: Self) -> Self {
+    pub(crate) fn merged(self, other: Self) -> Self {
         let (epoch, state) = (self.epoch, self.state).max((other.epoch, other.state));
         let (opened_at, copied_at) = (self.opened_at.max(other.opened_at), self.copied_at.max(other.copied_at));
         Self { epoch, state, opened_at, copied_at, ..self }.skip(&other.skipped)

@@ -36,10 +36,16 @@ fn regions_are_recovered_with_all_that_their_survivors_held() {
     assert!(!counts.contains(&0), "the seeds miss a kind of case: {counts:?}");
 }
 
-/// A crash interrupts a rewrite, the survivor is lost after the recovery, and a second one chose the same term.
+/// The survivor is lost after a recovery in which a crash has interrupted a rewrite.
 #[test]
 fn a_second_recovery_has_a_higher_term_than_one_that_was_interrupted() {
     assert!(run_all(1681..1682).interruptions > 0);
+}
+
+/// The survivor is lost before its first heartbeat.
+#[test]
+fn a_second_recovery_has_a_higher_term_than_one_that_placement_has_not_heard_of() {
+    assert!(run_all(2463..2464).recovered > 4);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use nokv_proto::nokvpb::recovery_step::{Action, ApplyLog, Create, Release, Retir
 use nokv_proto::nokvpb::replica_report::State;
 use nokv_proto::nokvpb::{RecoveryRange, RecoveryStep, StoreReport};
 use nokv_raftstore::RegionExt as _;
-use nokv_raftstore::recovery::LEAP;
+use nokv_raftstore::recovery::{LEAP, leap_floor};
 
 use super::PlanError;
 use super::next::{Kept, Next};
@@ -43,6 +43,11 @@ pub trait Cluster {
     #[doc(hidden)]
     async fn unfinished_restore(&self) -> Result<Option<u64>, Self::Error> {
         Ok(None)
+    }
+    /// The number of this recovery's fence. It rises with each further loss.
+    #[doc(hidden)]
+    fn recovery_number(&self) -> u64 {
+        1
     }
     /// Waits for about a second.
     async fn pause(&self);
@@ -249,11 +254,11 @@ impl<C: Cluster> Round<'_, C> {
         let mapped = self.cluster.placement_regions().await.map_err(RecoverError::Call)?;
         let reports = || self.survey.stores.values().flat_map(|store| &store.replicas);
         let regions = || reports().filter_map(|report| report.region.as_ref()).chain(&mapped);
-        let version = regions().map(|region| region.epoch().version).fold(0, u64::max);
-        let conf_ver = regions().map(|region| region.epoch().conf_ver).fold(0, u64::max);
-        // The version stands in for the term of an earlier recovery whose survivor is lost, too. So the term must
-        // not leap more often than the version, as it would from the current term of an interrupted rewrite.
-        let term = reports().map(|report| report.last_term).fold(version, u64::max) + LEAP;
+        let floor = leap_floor(self.cluster.recovery_number());
+        let version = regions().map(|region| region.epoch().version).fold(floor, u64::max);
+        let conf_ver = regions().map(|region| region.epoch().conf_ver).fold(floor, u64::max);
+        // Placement's map has no terms, so the version stands in for them.
+        let term = reports().map(|report| report.term).fold(version, u64::max) + LEAP;
         Ok(Start {
             epoch: RegionEpoch { version: version + LEAP, conf_ver: conf_ver + LEAP },
             term,

@@ -35,6 +35,13 @@ use crate::StoreError;
 /// What a recovery adds to terms and epochs: more than the lost majority can have added unseen.
 pub const LEAP: u64 = 1 << 20;
 
+/// The term and epoch from which recovery `number` leaps at least. It is above those of all earlier recoveries, of
+/// which the living stores may have seen only the fence: each has room for 1,024 leaps.
+#[doc(hidden)]
+pub fn leap_floor(number: u64) -> u64 {
+    number.saturating_sub(1).saturating_mul(LEAP << 10)
+}
+
 /// The failure of a step or a report.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]

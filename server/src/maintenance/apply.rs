@@ -81,6 +81,10 @@ impl Cluster for Calls<'_> {
         Ok(Some(if job.is_unfinished() { job.id } else { 0 }))
     }
 
+    fn recovery_number(&self) -> u64 {
+        self.situation.fence.number
+    }
+
     async fn pause(&self) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

@@ -8,7 +8,7 @@ use nokv_placement::state::{EventKind, RecoveryChange, State};
 use nokv_proto::metapb::{PeerRole, Region};
 use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection, StoreWatermarks};
 use nokv_proto::version::Version;
-use nokv_raftstore::recovery::recover_stopped;
+use nokv_raftstore::recovery::{leap_floor, recover_stopped};
 use nokv_raftstore::{PLACEMENT_REGION, PeerId, RegionExt as _};
 
 use super::survey::{Survey, add_stores, is_lost};
@@ -179,7 +179,8 @@ pub fn rewrite<E: Engine>(
     let mut marks: Vec<StoreWatermarks> = survivors.iter().filter_map(|it| it.watermarks.clone()).collect();
     let peer = new_peer_id(State::load(&engine.view())?.next_id(), &marks, fence);
     marks.push(StoreWatermarks { id: peer, ..StoreWatermarks::default() });
-    let term = survivors.iter().filter_map(|it| it.placement.as_ref()).map(|log| log.term).max().unwrap_or(0);
+    let logs = survivors.iter().filter_map(|it| it.placement.as_ref());
+    let term = logs.map(|log| log.term).fold(leap_floor(fence.number), u64::max);
 
     own.note_placement_rewrite(fence, false)?;
     recover_stopped(engine, log.as_ref(), PLACEMENT_REGION, PeerId(peer), term)?;

@@ -29,6 +29,7 @@ pub(super) struct SimCluster {
     /// Placement's map, as if it had heard of everything that the lost stores did.
     pub(super) map: Mutex<RegionMap>,
     pub(super) seen: Mutex<Seen>,
+    pub(super) recovery_number: Mutex<u64>,
     random: Mutex<Random>,
     faults_left: Mutex<u64>,
 }
@@ -59,6 +60,7 @@ impl SimCluster {
             world: world.clone(),
             map: Mutex::default(),
             seen: seen.into(),
+            recovery_number: Mutex::new(1),
             random: random.into(),
             faults_left: Mutex::new(0),
         }
@@ -175,6 +177,10 @@ impl Cluster for SimCluster {
 
     async fn placement_regions(&self) -> Result<Vec<Region>, String> {
         Ok(self.map.lock().iter().map(|info| Region::clone(&info.region)).collect())
+    }
+
+    fn recovery_number(&self) -> u64 {
+        *self.recovery_number.lock()
     }
 
     async fn pause(&self) {

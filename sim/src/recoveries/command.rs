@@ -100,6 +100,10 @@ impl Cluster for Served<'_> {
         self.calls.placement_regions().await
     }
 
+    fn recovery_number(&self) -> u64 {
+        self.calls.recovery_number()
+    }
+
     async fn pause(&self) {
         self.calls.pause().await;
     }

@@ -130,6 +130,7 @@ async fn phases(cluster: &SimCluster, options: &RunOptions, random: &mut Random)
         let is_first = lost.len() as u64 == options.scenario.stores / 2 + 1;
         let Some(next) = random.pick(&outcome.recovered).filter(|_| is_first && random.chance(250)) else { break };
         lost.push(next.store);
+        *cluster.recovery_number.lock() += 1;
         world.lose(StoreId(next.store));
     }
     world.pause_scheduling(false);

@@ -16,8 +16,8 @@ pub struct CommitAtLeast {
     pub commit: Commit,
     /// A key without a lock is skipped, as by [`ResolveLock`].
     pub resolves: bool,
-    /// The primary commits at its lock's `min_commit_ts` if that is higher. Otherwise it is refused then.
-    pub may_raise: bool,
+    /// The primary commits at its lock's `min_commit_ts` if that is higher, but not above this. Then it is refused.
+    pub raise_max: Timestamp,
     /// The primary is known to be committed at the timestamp of `commit`.
     pub is_decided: bool,
 }
@@ -63,7 +63,9 @@ impl CommitAtLeast {
         for key in each_once(keys) {
             match OwnLock::load(view, key, start_ts)?.map(|own| own.lock) {
                 Some(lock) if !lock.is_on_primary(key) => found = Committing::AskPrimary(lock.primary),
-                Some(lock) if self.may_raise => return Ok(Committing::Done(commit_ts.max(lock.min_commit_ts))),
+                Some(lock) if lock.min_commit_ts <= self.raise_max => {
+                    return Ok(Committing::Done(commit_ts.max(lock.min_commit_ts)));
+                }
                 Some(_) => return Ok(Committing::Done(commit_ts)),
                 None => {
                     if let TxnRecord::Committed(at) = find_txn_record(view, key, start_ts)? {

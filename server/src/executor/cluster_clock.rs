@@ -34,7 +34,7 @@ const ASKING_MAX: Duration = Duration::from_millis(800);
 /// How long the answer to a commit is held back for a clock that has not come so far. Clients give up long before.
 const PASSING_MAX: Duration = Duration::from_secs(10);
 /// How far the timestamp of a write may be ahead. Its keys can be neither read nor written until then.
-const WRITE_AHEAD_MAX_MS: u64 = 5_000;
+pub(super) const WRITE_AHEAD_MAX_MS: u64 = 5_000;
 /// The same while the oracle does not respond, by this store's own clocks, which may be wrong.
 const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
 /// Before anything is known.

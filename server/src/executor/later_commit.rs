@@ -20,6 +20,7 @@ use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RequestContext};
 use tokio::time::timeout;
 
+use super::cluster_clock::WRITE_AHEAD_MAX_MS;
 use super::commit_failpoints::KEEP_BOUND_AT_SECONDARY;
 use super::read_timestamps::ReadTag;
 use super::{Authorized, CommitRefusal, ExecuteError, Executor, TxnProgress, WriteCommand};
@@ -143,12 +144,12 @@ impl<E: Engine> Authorized<'_, E> {
         if let Some(refusal) = self.refuse_future(context, &commit.keys, (start_ts, commit.commit_ts)).await? {
             return Ok(Err(NotCommitted::Refused(refusal)));
         }
-        let mut command = CommitAtLeast { commit, resolves, may_raise: false, is_decided: false };
-        // Every turn but the last sets one of the two flags.
+        let mut command = CommitAtLeast { commit, resolves, raise_max: Timestamp::ZERO, is_decided: false };
+        // Every turn but the last learns the decision, or lets the clock reach a bound above `raise_max`.
         loop {
             match self.write(context, &command).await? {
                 Ok(Committing::Done(commit_ts)) => {
-                    self.until_visible(commit_ts, commit_ts > command.commit.commit_ts).await;
+                    self.until_visible(commit_ts, commit_ts > command.commit.commit_ts).await?;
                     return Ok(Ok(commit_ts));
                 }
                 Ok(Committing::AskPrimary(primary)) => {
@@ -160,7 +161,9 @@ impl<E: Engine> Authorized<'_, E> {
                     self.guard_commit(context, &command.commit.keys, (start_ts, commit_ts)).await?;
                     (command.commit.commit_ts, command.is_decided) = (commit_ts, true);
                 }
-                Err(KeyError::CommitTsExpired { min_commit_ts, .. }) if !command.may_raise && !command.is_decided => {
+                Err(KeyError::CommitTsExpired { min_commit_ts, .. })
+                    if min_commit_ts > command.raise_max && !command.is_decided =>
+                {
                     // Such a store would also commit its secondaries there.
                     if !self.all_stores_follow().await
                         && self.roll_back(context, &command.commit.keys, start_ts).await?
@@ -171,9 +174,11 @@ impl<E: Engine> Authorized<'_, E> {
                     let now = self.max_ts_sync.timestamp().await.unwrap_or_default();
                     // Unless it is in the future: reads there are served while placement does not respond.
                     if !self.max_ts_sync.clock().has_reached(min_commit_ts) {
-                        self.until_passed(min_commit_ts).await?;
+                        self.until_passed(min_commit_ts).await.map_err(|_| ahead_of_clock())?;
                     }
-                    (command.commit.commit_ts, command.may_raise) = (command.commit.commit_ts.max(now), true);
+                    command.commit.commit_ts = command.commit.commit_ts.max(now);
+                    // Readers go on pushing the lock, so the next turn needs room.
+                    command.raise_max = now.max(min_commit_ts).later(WRITE_AHEAD_MAX_MS);
                 }
                 Err(error) => return Ok(Err(NotCommitted::Key(error))),
             }
@@ -195,13 +200,25 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     /// Lets the oracle pass a commit timestamp that it has not allocated, so that the caller's next transaction begins
-    /// above it. A bound lies at most one above an allocated timestamp. The commit stands, whatever the oracle does.
-    async fn until_visible(&self, commit_ts: Timestamp, is_bound: bool) {
+    /// above it. A bound that the clock has reached lies at most one above an allocated timestamp.
+    ///
+    /// # Errors
+    /// The clock has not reached a bound in time. The commit stands.
+    async fn until_visible(&self, commit_ts: Timestamp, is_bound: bool) -> Result<(), RegionError> {
         self.try_to_reach(commit_ts).await;
         if is_bound {
             self.max_ts_sync.timestamp().await;
+            if !self.max_ts_sync.clock().has_reached(commit_ts) {
+                return self.until_passed(commit_ts).await;
+            }
         }
+        Ok(())
     }
+}
+
+fn ahead_of_clock() -> RegionError {
+    let reason = "a key of the transaction was read at a timestamp that the cluster's clock has not reached";
+    RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms: 100 }
 }
 
 fn no_primary(cause: impl std::fmt::Display) -> RegionError {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
 use nokv_client::{OracleError, TimestampOracle};
-use nokv_percolator::{BatchGet, KeyError, PrewriteReply};
+use nokv_percolator::{BatchGet, KeyError, PrewriteReply, TxnHeartBeat};
 
 use super::super::{RegionLocks, RegionScan};
 use super::*;
@@ -249,8 +249,8 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     assert!(rig.executor.max_ts_sync.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_in_the_future_during_an_outage_of_the_clock_moves_no_commit_there() {
+/// A commit waits for a clock that returns at 20 s. Meanwhile a reader pushes its lock to `pushed_to_ms`.
+async fn commits_behind_the_clock(pushed_to_ms: u64) {
     let (rig, clock) = (Rig::start(ExecutorOptions::default()).await, Arc::new(SetClock::default()));
     let owner = rig.executor.clone().with_oracle(clock.clone()).with_later_commits(true);
     let (executor, at, keys) = (owner.unrestricted(), context(1), vec![Key::encode(b"a")]);
@@ -269,9 +269,25 @@ async fn a_read_in_the_future_during_an_outage_of_the_clock_moves_no_commit_ther
     };
     let clock_returns = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
-        clock.set(20_000);
+        let (primary, min_commit_ts) = (Key::encode(b"a"), Timestamp::compose(pushed_to_ms, 0));
+        let push = TxnHeartBeat { primary, start_ts, advise_ttl_ms: 0, min_commit_ts };
+        executor.write(&at, &push).await.unwrap().unwrap();
+        for now_ms in [20_000, 30_000] {
+            clock.set(now_ms);
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
     };
     tokio::join!(committed, clock_returns);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_in_the_future_during_an_outage_of_the_clock_moves_no_commit_there() {
+    commits_behind_the_clock(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_into_the_future_while_a_commit_waits_does_not_move_it_there() {
+    commits_behind_the_clock(25_500).await;
 }
 
 /// The oracle comes back with a clock that is an hour ahead.

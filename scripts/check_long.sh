@@ -14,6 +14,7 @@ Usage: scripts/check_long.sh [--list] [NAME...]
   --list  print the names of the checks
 Some scenarios need root. Each check's output is kept under artifacts/long.
 Environment: NOKV_OLD_BIN=FILE is the previous release, for the upgrade scenario (default: built from the history).
+             NOKV_SEED_OFFSET=N adds N to the fixed seeds. Offsets 20000 apart have no seed in common.
              With CI set, a skipped check fails.
 END
 }
@@ -36,6 +37,8 @@ for argument in "$@"; do
   [[ " ${ALL[*]} " == *" $argument "* ]] || { echo "check_long: unknown check: $argument; see --list" >&2 && exit 2; }
 done
 (($# > 0)) || set -- "${ALL[@]}"
+readonly OFFSET=${NOKV_SEED_OFFSET:-0}
+[[ $OFFSET =~ ^(0|[1-9][0-9]{0,14})$ ]] || { echo "check_long: NOKV_SEED_OFFSET must be a number" >&2 && exit 2; }
 
 # shellcheck source=scripts/lib/skip.sh
 source scripts/lib/skip.sh
@@ -84,21 +87,27 @@ previous_release() {
   echo "$tree/target/debug/nokv"
 }
 
+# seeds FIRST END: prints that range, moved by the offset.
+seeds() { echo "$((OFFSET + $1))..$((OFFSET + $2))"; }
+# simulate FIRST END OPTION...
+simulate() { "${NOKV_BIN%/*}/nokv-sim" --seeds "$(seeds "$1" "$2")" --jobs "$(nproc)" "${@:3}"; }
+
 run() {
   local old
   case $1 in
     advisories) cargo-deny --locked check advisories ;;
-    seeds) "${NOKV_BIN%/*}/nokv-sim" --seeds 360..10360 --jobs "$(nproc)" ;;
-    serializable) "${NOKV_BIN%/*}/nokv-sim" --scenarios serializable --seeds 0..10000 --seconds 3 --jobs "$(nproc)" ;;
-    gateways) "${NOKV_BIN%/*}/nokv-sim" --scenarios gateways --seeds 0..2000 --jobs "$(nproc)" ;;
-    coprocessor) "${NOKV_BIN%/*}/nokv-sim" --scenarios coprocessor --seeds 0..2000 --jobs "$(nproc)" ;;
-    hot-keys) "${NOKV_BIN%/*}/nokv-sim" --scenarios hot_keys --seeds 0..4000 --seconds 6 --jobs "$(nproc)" ;;
-    jobs) "${NOKV_BIN%/*}/nokv-sim" --scenarios jobs --seeds 0..5000 --seconds 8 --jobs "$(nproc)" ;;
-    sites) "${NOKV_BIN%/*}/nokv-sim" --scenarios sites --seeds 0..5000 --seconds 3 --jobs "$(nproc)" ;;
-    operator) "${NOKV_BIN%/*}/nokv-sim" --scenario operator --seeds 0..5000 --jobs "$(nproc)" ;;
+    seeds) simulate 360 10360 ;;
+    serializable) simulate 0 10000 --scenarios serializable --seconds 3 ;;
+    gateways) simulate 0 2000 --scenarios gateways ;;
+    coprocessor) simulate 0 2000 --scenarios coprocessor ;;
+    hot-keys) simulate 0 4000 --scenarios hot_keys --seconds 6 ;;
+    jobs) simulate 0 5000 --scenarios jobs --seconds 8 ;;
+    sites) simulate 0 5000 --scenarios sites --seconds 3 ;;
+    operator) simulate 0 5000 --scenario operator ;;
     mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
-    recoveries | restores) scripts/test.sh --test sim --ignored "$1::" ;;
-    embedded-isolation) scripts/test.sh --lib --ignored isolation_tests ;;
+    recoveries) SEEDS=$(seeds 32 2000) scripts/test.sh --test sim --ignored recoveries:: ;;
+    restores) SEEDS=$(seeds 12 200) scripts/test.sh --test sim --ignored restores:: ;;
+    embedded-isolation) FIRST_SEED=$OFFSET scripts/test.sh --lib --ignored isolation_tests ;;
     safe-point) scripts/test.sh --test nokv --ignored --nocapture gc_growth:: ;;
     lost-zone) scripts/test.sh --test placement --ignored --nocapture simulation::growth ;;
     feed-start) scripts/test.sh --test nokv --ignored --nocapture feed_growth:: ;;
@@ -108,7 +117,9 @@ run() {
     soak) env -u NOKV_BIN scripts/scenarios/soak.sh ;;
     wire) scripts/wire/conformance.sh ;;
     redis-suite) scripts/redis_suite.sh ;;
-    redis-differential) python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed 1 --commands 1000000 ;;
+    redis-differential)
+      python3 -B scripts/redis/differential.py "$NOKV_BIN" --seed $((OFFSET + 1)) --commands 1000000
+      ;;
     http-suite) scripts/http_suite.sh ;;
     compat-tls) scripts/compat.sh --secure ;;
     upgrade)

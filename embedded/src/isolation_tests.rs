@@ -329,7 +329,8 @@ fn serializable_transactions_have_no_anomaly() {
 #[test]
 #[ignore = "takes minutes"]
 fn serializable_transactions_have_no_anomaly_in_ten_thousand_seeds() {
-    assert_serializable(0..10_000);
+    let first = std::env::var("FIRST_SEED").map_or(0, |text| text.parse().expect("FIRST_SEED must be a number"));
+    assert_serializable(first..first + 10_000);
 }
 
 #[test]

@@ -8,7 +8,7 @@
 //! | `coprocessor.rs`, `gateways.rs`, `hot_keys.rs`, `isolation.rs` | kinds of request |
 //! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |
 //! | `jobs.rs`, `operator.rs`, `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
-//! | `parts.rs` | splits a long test |
+//! | `parts.rs`, `seeds.rs` | split a long test, and choose its seeds |
 //! | `redis_growth/` | an executable of its own, because its allocator counts |
 
 mod backups;
@@ -27,6 +27,7 @@ mod replica_checks;
 mod restores;
 mod same_seed;
 mod scenarios;
+mod seeds;
 mod settings;
 mod zones;
 

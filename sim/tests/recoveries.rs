@@ -51,9 +51,7 @@ fn a_second_recovery_has_a_higher_term_than_one_that_placement_has_not_heard_of(
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {
-    let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "32..2000".to_owned());
-    let (first, end) = seeds.split_once("..").unwrap();
-    run_all(first.parse().unwrap()..end.parse().unwrap());
+    run_all(crate::seeds::chosen(32..2000));
 }
 
 #[cfg(feature = "failpoints")]

@@ -1,5 +1,5 @@
 //! A restore under faults, splits and merges equals the backup; and planted bugs make it differ.
-//! For more seeds: `scripts/test.sh --test sim --ignored restores::`.
+//! For more seeds: `scripts/test.sh --test sim --ignored restores::`; `SEEDS=A..B` chooses them.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
 use nokv_sim::run::RunOptions;
@@ -25,7 +25,7 @@ fn a_restore_under_faults_equals_the_backup() {
 #[test]
 #[ignore = "takes a minute or more"]
 fn a_restore_under_faults_equals_the_backup_for_many_seeds() {
-    (12..200).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
+    crate::seeds::chosen(12..200).for_each(|seed| assert_eq!(run(seed), Ok(()), "seed {seed}"));
 }
 
 #[cfg(feature = "failpoints")]

@@ -48,6 +48,12 @@ fn a_second_recovery_has_a_higher_term_than_one_that_placement_has_not_heard_of(
     assert!(run_all(2463..2464).recovered > 4);
 }
 
+/// The lost store had led placement, and its member is removed during the recovery.
+#[test]
+fn a_recovery_finds_the_leader_of_placement_after_the_former_one_has_left() {
+    assert!(run_all(42671..42672).recovered > 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

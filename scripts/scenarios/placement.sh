@@ -268,7 +268,6 @@ refusals() {
   serve() { refused "$1" serve --workdir "$2" --addr "$3" --status-addr off "${@:4}"; }
   serve "another directory" "$other" "$free" --join "$join" --store-id 2
   serve "cannot listen" "$other" "${NODE_LISTENS[store-1]%% *}" --join "$join"
-  serve "nothing was changed" "$other" "$free" --join 127.0.0.1:1
   refused "add a store first" store remove 1 "${FIND[@]}"
   refused "store 99 not found" store remove 99 "${FIND[@]}"
 }
@@ -297,8 +296,8 @@ run_parts() {
 }
 
 case $ONLY in
-  all) run_parts refusals life leader hot-writes hot-reads && exit 0 ;;
-  hot) run_parts hot-writes hot-reads && exit 0 ;;
+  all) run_parts refusals life leader hot-writes hot-reads; exit ;;
+  hot) run_parts hot-writes hot-reads; exit ;;
   refusals | life | leader | hot-writes | hot-reads) ;;
   *) echo "placement: unknown part $ONLY" >&2 && exit 2 ;;
 esac

@@ -29,14 +29,19 @@ async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64,
     (changed.cluster_id, changed.record.unwrap())
 }
 
-/// Runs a step in the only region.
-async fn step(node: &Node, request: StandbyStepRequest) {
+/// Runs a step in the only region. Returns false if it is fenced.
+async fn try_step(node: &Node, request: StandbyStepRequest) -> bool {
     let lookup = pdpb::GetRegionRequest::default();
     let region_id = node.pd().await.get_region(lookup).await.unwrap().into_inner().region.unwrap().id;
     let request = StandbyStepRequest { context: Some(kvrpcpb::Context { region_id, ..Default::default() }), ..request };
     let mut store = StandbyClient::connect(format!("http://{}", node.address)).await.unwrap();
     let response = store.step(request).await.unwrap().into_inner();
-    assert!(!response.fenced && response.code.is_empty() && response.region_error.is_none(), "{response:?}");
+    assert!(response.code.is_empty() && response.region_error.is_none(), "{response:?}");
+    !response.fenced
+}
+
+async fn step(node: &Node, request: StandbyStepRequest) {
+    assert!(try_step(node, request).await);
 }
 
 /// A timestamp as TiKV's clients ask for it.
@@ -78,6 +83,20 @@ fn check_read_only(node: &Node) {
 }
 
 #[tokio::test]
+async fn a_mark_that_the_record_does_not_call_for_is_fenced() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    assert_eq!(node.run(&["put", "key", "before"]).0, 0);
+    let (cluster_id, _) = change(&node, |it| it.epoch = 2).await;
+    for (state, epoch) in [(State::Standby, 3), (State::Standby, 2), (State::Draining, 1), (State::Open, 3)] {
+        let (step, state) = (Step::Mark.into(), state.into());
+        let request = StandbyStepRequest { cluster_id, step, state, epoch, ..Default::default() };
+        assert!(!try_step(&node, request).await, "state {state} at epoch {epoch}");
+    }
+    assert_eq!((node.run(&["put", "key", "after"]).0, value(&node, "key").as_str()), (0, "after"));
+}
+
+#[tokio::test]
 async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted() {
     let (dir, flags) = (TempDir::new().unwrap(), ["--status-addr", "127.0.0.1:0"]);
     let node = Node::start(dir.path(), &flags);
@@ -114,6 +133,7 @@ async fn a_standby_serves_reads_at_its_resolved_timestamp_until_it_is_promoted()
     };
     assert!(is_read_only("SET a new\r\nINCR"));
 
+    change(&node, |it| it.epoch = 2).await;
     step(&node, StandbyStepRequest { timestamp: resolved_ts, ..request(Step::Trim, 2) }).await;
     change(&node, |it| (it.role, it.epoch, it.highest_ts) = (Role::None.into(), 3, resolved_ts + 2)).await;
     step(&node, StandbyStepRequest { timestamp: resolved_ts + 2, ..request(Step::Mark, 3) }).await;

@@ -85,7 +85,7 @@ pub use metadata::MetadataEntries;
 pub use records::{AccessRecord, ClusterRecord, HolderRecord, RECORD_CF, SnapshotRecord, StoreRecord};
 pub use recovery::RecoveryChange;
 pub use refusal::Refusal;
-pub use replication::{RECOVERED_STANDBY_IS_COMPLETE, ReplicationRefusal, replication_lag_ms};
+pub use replication::{RECOVERED_STANDBY_IS_COMPLETE, ReplicationRefusal, implied_mark, replication_lag_ms};
 pub use restore::RestoreChange;
 pub use safe_points::{ServiceSafePoint, seconds_left};
 pub use settings::Settings;

@@ -7,6 +7,7 @@ use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
 use nokv_proto::nokvpb::{AdvanceReplicationRequest, ReplicationRecord};
 use nokv_proto::version::{Disabled, Feature};
+use nokv_raftstore::marks::{StandbyMark, StandbyState};
 use prost::Message as _;
 
 use super::State;
@@ -23,6 +24,17 @@ const AHEAD_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// A planted bug: a recovery leaves the replication record as it is.
 #[doc(hidden)]
 pub const RECOVERED_STANDBY_IS_COMPLETE: &str = "placement: a recovered standby is complete";
+
+/// The standby mark that the regions of a cluster with this record should have.
+#[doc(hidden)]
+pub fn implied_mark(record: &ReplicationRecord) -> StandbyMark {
+    let state = match (record.role(), record.phase()) {
+        (Role::Standby, _) => StandbyState::Standby,
+        (_, Phase::Draining) => StandbyState::Draining,
+        _ => StandbyState::Open,
+    };
+    StandbyMark { epoch: record.epoch, state, opened_at: record.promoted_ts, ..StandbyMark::default() }
+}
 
 /// Why the record was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

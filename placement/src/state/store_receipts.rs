@@ -6,13 +6,14 @@
 use nokv_engine::WriteBatch;
 use nokv_proto::history::Cause;
 use nokv_proto::metapb::StoreState;
-use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::nokvpb::replication_record::Role;
 use nokv_raftstore::StoreId;
-use nokv_raftstore::marks::{StandbyMark, StandbyState};
+use nokv_raftstore::marks::StandbyMark;
 use prost::Message;
 
 use super::State;
 use super::records::Records;
+use super::replication::implied_mark;
 use crate::regions::RegionInfo;
 
 /// The stored form.
@@ -125,13 +126,7 @@ impl State {
 
     /// The standby mark of this cluster's regions, if `store` may have lost it.
     pub fn mark_for_old_disk(&self, store: StoreId) -> Option<StandbyMark> {
-        let state = match (self.replication.role(), self.replication.phase()) {
-            (Role::Standby, _) => StandbyState::Standby,
-            (_, Phase::Draining) => StandbyState::Draining,
-            _ => StandbyState::Open,
-        };
-        let (epoch, opened_at) = (self.replication.epoch, self.replication.promoted_ts);
-        self.receipts_of(store).was_old.then_some(StandbyMark { epoch, state, opened_at, ..StandbyMark::default() })
+        self.receipts_of(store).was_old.then(|| implied_mark(&self.replication))
     }
 
     /// Begins the history of a cluster whose regions may have gone back, and accepts the old disks.

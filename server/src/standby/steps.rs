@@ -146,14 +146,17 @@ impl<E: Engine> Run<'_, E> {
     async fn mark(&mut self, mark: StandbyMark, state: State) -> Result<()> {
         let StandbyStepRequest { epoch, timestamp, .. } = *self.request;
         let is_set = (epoch, state) == (mark.epoch, self.response.state());
-        if epoch <= mark.epoch && !is_set && !failpoint::is_on(STANDBY_ACCEPTS_OLD_EPOCH) {
+        let (step, new_state) = match state {
+            State::Open => (marks::Step::MarkOpen, StandbyState::Open),
+            State::Draining => (marks::Step::MarkDraining, StandbyState::Draining),
+            State::Standby => (marks::Step::MarkStandby, StandbyState::Standby),
+        };
+        let is_allowed = is_set
+            || failpoint::is_on(STANDBY_ACCEPTS_OLD_EPOCH)
+            || epoch > mark.epoch && self.executor.is_mark_due(epoch, new_state).await?;
+        if !is_allowed {
             return Err(Failure::Fenced);
         }
-        let step = match state {
-            State::Open => marks::Step::MarkOpen,
-            State::Draining => marks::Step::MarkDraining,
-            State::Standby => marks::Step::MarkStandby,
-        };
         if !is_set || state == State::Open && timestamp > mark.opened_at {
             self.propose(step, timestamp, |_| WriteBatch::new()).await?;
             // Under the same epoch of the region, and with all that was written before the mark.

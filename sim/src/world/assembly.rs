@@ -23,7 +23,7 @@ use nokv_server::consistency::Checker;
 use nokv_server::executor::{Executor, ExecutorOptions};
 use nokv_server::fence::StoreDisk;
 use nokv_server::gc_worker::GcOptions;
-use nokv_server::node::{Assembly, Foundation, PlacementHalf, StoreHalf, Task, Until};
+use nokv_server::node::{Assembly, Foundation, PlacementHalf, StoreHalf, Task};
 use nokv_server::pd_client::{KeptAddresses, PlacementIds, StoreMachine, describe, execute};
 use nokv_server::placement::{HOSTS_LABEL, Machine, Placement};
 use nokv_server::region_ids::RegionIds;
@@ -106,9 +106,7 @@ pub(super) fn assemble(
         log: no_log(),
     });
     let tasks = if let Some(half) = half {
-        let watch = placement.clone().zip(to_placement).map(|(placement, to)| forget_own_lead(store, placement, to));
-        let watch = watch.map(|work| Task { name: "reporter", until: Until::Shutdown, work: Box::pin(work) });
-        assembly.placement_tasks(half).into_iter().chain(watch).collect()
+        assembly.placement_tasks(half)
     } else {
         let (records_max, batch_bytes_max) = (1 + random.index(100), 1 + random.index(4_000));
         let pace = random.millis(20, 500);
@@ -127,21 +125,6 @@ pub(super) fn assemble(
         assembly.store_tasks(half).tasks
     };
     Ok(Assembled { assembly, tasks, link, placement, checker: is_watched.then_some(checker) })
-}
-
-/// Stands in for the reporter of the store half, which shares the link in a real node and drops its leader when a
-/// heartbeat is refused. A node that has left placement repeats the link's leader to clients, even if that is itself.
-async fn forget_own_lead(store: StoreId, placement: Placement<MemoryEngine>, link: PlacementLink) {
-    loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let named = link.last_members().and_then(|members| members.leader);
-        if named.is_some_and(|leader| leader.member_id == store.0)
-            && placement.members().0.is_empty()
-            && let Ok(leader) = link.leader().await
-        {
-            link.lost(&leader);
-        }
-    }
 }
 
 /// In half of the runs with short logs, each store gets a limit for all its logs that a few regions reach.

@@ -76,13 +76,14 @@ impl<E: Engine> Placement<E> {
         Ok(response)
     }
 
-    /// The members that vote. A node that is no member repeats the last list that it was given.
+    /// The members that vote. A node that is no member repeats the last list that it was given, unless it led then.
     pub(crate) fn get_voters(&self) -> Result<GetMembersResponse, Status> {
         self.check_not_stalled()?;
         let cluster_id = self.cluster_id();
         let (members, leader) = self.members();
         if members.is_empty()
             && let Some(response) = self.inner.link.last_members()
+            && response.leader.as_ref().is_none_or(|leader| leader.member_id != self.inner.store.id)
         {
             // This node is no member: what its reporter heard. It asks nobody, or two such might ask in circles.
             return Ok(response);

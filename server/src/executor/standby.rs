@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::Executor;
 use super::safe_point::check_at_least;
+use super::standby_steps::DueMarks;
 
 const IS_STANDBY: &str = "this cluster is a read-only standby; write to the primary cluster";
 const IS_DRAINING: &str =
@@ -24,8 +25,7 @@ const HAS_NO_RAW_KEYS: &str = "this cluster is a standby, and raw keys are not r
 pub(super) struct Standby {
     /// The highest epoch of a mark under which the oracle was asked, and the highest timestamp that it gave then.
     resolved: Mutex<(u64, Timestamp)>,
-    /// The last epoch and state that placement has confirmed for a mark.
-    pub(super) confirmed: Mutex<(u64, StandbyState)>,
+    pub(super) due: DueMarks,
     /// Shared from a step's look at the safe point until its proposal; exclusive for a proposal of garbage collection.
     /// So a repeated change is never written after the deletion that hides it has been collected.
     pub(super) collection: RwLock<()>,

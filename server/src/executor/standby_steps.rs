@@ -7,33 +7,69 @@ use bytes::Bytes;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_percolator::{Reply, Timestamp};
 use nokv_placement::state::implied_mark;
-use nokv_proto::nokvpb::GetReplicationRequest;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
-use nokv_raftstore::marks::{Instruction, StandbyState};
+use nokv_proto::nokvpb::{GetReplicationRequest, ReplicationRecord};
+use nokv_raftstore::marks::{Instruction, StandbyMark, StandbyState};
 use nokv_raftstore::{Proposal, RegionError, RegionExt as _, RegionView, RequestContext};
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::standby::not_caught_up;
 use super::{ExecuteError, Executor};
 
-/// After this time without an answer from placement, the replicator is told to retry.
-const RECORD_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a store waits for placement's record. It is below the replicator's timeout for a request.
+const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long after the start of a store a request may still be a retry from before it.
+const RETRIES_LAST_MAX: Duration = Duration::from_secs(60);
 
-impl<E: Engine> Executor<E> {
-    /// True if placement's record has reached `epoch`, and calls for `state`. A replicator stores the record first, but
-    /// its request can outlive that: the cluster may have returned from old disks, and nothing would lift the mark.
-    pub(crate) async fn is_mark_due(&self, epoch: u64, state: StandbyState) -> Result<bool, RegionError> {
-        let Some(client) = self.client() else { return Ok(true) };
-        if *self.standby.confirmed.lock() == (epoch, state) {
+/// What a store knows of the marks that placement's record calls for.
+#[derive(Debug)]
+pub(super) struct DueMarks {
+    started: Instant,
+    /// The epoch and the state that need no further question.
+    known: Mutex<(u64, StandbyState)>,
+}
+
+impl Default for DueMarks {
+    fn default() -> Self {
+        Self { started: Instant::now(), known: Mutex::default() }
+    }
+}
+
+impl DueMarks {
+    /// True if the record has reached `epoch`, and calls for `state`. A replicator stores the record first, but its
+    /// request can outlive that: the cluster may have returned from old disks, and nothing would lift the mark.
+    async fn allow(
+        &self,
+        (epoch, state): (u64, StandbyState),
+        record: impl Future<Output = Result<ReplicationRecord, String>>,
+    ) -> Result<bool, RegionError> {
+        if *self.known.lock() == (epoch, state) {
             return Ok(true);
         }
-        let client = client.with_deadline(RECORD_WAIT_MAX);
-        let asked = client.call_placement("request to placement", |leader| async move {
-            ReplicationClient::new(leader.channel()).get_replication(GetReplicationRequest {}).await
-        });
-        let busy = |error: nokv_client::Error| RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 200 };
-        let due = implied_mark(&asked.await.map_err(busy)?.record.unwrap_or_default());
-        *self.standby.confirmed.lock() = (due.epoch, due.state);
+        let due = match record.await {
+            Ok(record) => implied_mark(&record),
+            // A store that is cut off from placement must not hold up a promotion or a fence.
+            Err(_) if self.started.elapsed() > RETRIES_LAST_MAX => StandbyMark { epoch, state, ..Default::default() },
+            Err(reason) => return Err(RegionError::ServerIsBusy { reason, backoff_ms: 200 }),
+        };
+        *self.known.lock() = (due.epoch, due.state);
         Ok(epoch <= due.epoch && state == due.state)
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    /// True if a region may enter `epoch` with `state`.
+    pub(crate) async fn is_mark_due(&self, epoch: u64, state: StandbyState) -> Result<bool, RegionError> {
+        let Some(client) = self.client() else { return Ok(true) };
+        let record = async {
+            let client = client.with_deadline(RECORD_WAIT_MAX);
+            let asked = client.call_placement("request to placement", |leader| async move {
+                ReplicationClient::new(leader.channel()).get_replication(GetReplicationRequest {}).await
+            });
+            asked.await.map(|it| it.record.unwrap_or_default()).map_err(|error| error.to_string())
+        };
+        self.standby.due.allow((epoch, state), record).await
     }
 
     /// The leader's view for a step.
@@ -74,5 +110,21 @@ impl<E: Engine> Executor<E> {
             self.propose(Proposal { region_id, term: view.term, epoch: view.epoch(), batch, held }, None)
         };
         Ok(applied.await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_without_placement_takes_marks_once_no_retry_can_be_older_than_its_start() {
+        let (due, mark) = (DueMarks::default(), (3, StandbyState::Draining));
+        let silence = || async { Err("no response".to_owned()) };
+        assert!(due.allow(mark, silence()).await.is_err());
+        tokio::time::advance(RETRIES_LAST_MAX * 2).await;
+        assert!(!due.allow(mark, async { Ok(ReplicationRecord::default()) }).await.unwrap());
+        assert!(due.allow(mark, silence()).await.unwrap());
+        assert!(due.allow(mark, async { unreachable!("the other regions do not wait again") }).await.unwrap());
     }
 }

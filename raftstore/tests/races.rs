@@ -288,3 +288,11 @@ fn so_does_the_log_of_a_parent_that_a_merge_freezes_at_once() {
     let state = decode_hard_state(&node.log.state(2).unwrap().unwrap()).unwrap();
     assert!(state.commit >= split_index, "{state:?}");
 }
+
+#[cfg(feature = "failpoints")]
+#[test]
+#[should_panic(expected = "commit: ")]
+fn a_split_that_the_log_does_not_call_committed_is_seen() {
+    nokv_engine::failpoint::set(Some(nokv_engine::failpoint::FORGET_COMMIT_BEHIND_SPLIT));
+    the_parents_log_alone_says_that_a_split_is_committed();
+}

@@ -578,6 +578,7 @@ fn failpoints_are_seen() {
 
     let seen_by = [
         (failpoint::KEEP_LEASE_THROUGH_SPLIT, "split/the_parents_lease_says_nothing_about_the_new_range"),
+        (failpoint::READ_BEFORE_OWN_TERM, "read/a_new_leader_has_no_lease_before_it_has_applied"),
         (failpoint::RESTORE_WITHOUT_RECORD, "snapshot/a_crash_at_any_step_of_applying_a_snapshot"),
         (failpoint::SERVE_FROZEN_REGION, "merge/a_crash_of_all_behind_the_freezing_goes_on"),
         (failpoint::WRITE_TO_FROZEN_REGION, "merge/merge_against_split_of_the_source"),

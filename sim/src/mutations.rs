@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 159] = [
+pub const MUTATIONS: [Mutation; 157] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -48,14 +48,12 @@ pub const MUTATIONS: [Mutation; 159] = [
     mutation(failpoint::LEASE_TOO_LONG, "raftstore: config", 30),
     mutation(failpoint::TRUST_STOPPED_CLOCK, "raftstore: time", 200),
     mutation(failpoint::KEEP_LEASE_AT_TRANSFER, "raftstore: transfer", 200),
-    mutation(failpoint::READ_BEFORE_OWN_TERM, "raftstore: observe", 1_500),
     mutation(failpoint::REUSE_READ_CONTEXT, "raftstore: read", 3_000),
     mutation(failpoint::ANSWER_BEFORE_COMMIT, "raftstore: propose", 10),
     mutation(failpoint::COMPACT_LOG_BEFORE_SYNC, "engine: separate raft log", 2_000),
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
     mutation(failpoint::APPLY_OLD_EPOCH, "raftstore: apply", 600),
     mutation(failpoint::DIGEST_AFTER_BATCH, "raftstore: digests", 12),
-    mutation(failpoint::FORGET_COMMIT_BEHIND_SPLIT, "raftstore: ready", 5_000),
     mutation(failpoint::DESTROY_BEFORE_ALL_IS_APPLIED, "raftstore: leave", 5_000),
     mutation(failpoint::REUSE_PARENTS_PEER_IDS, "raftstore: split", 2_000),
     mutation(failpoint::CONF_CHANGE_BEFORE_APPLY, "raftstore: members", 2_000),

@@ -25,10 +25,3 @@ fn every_command_succeeds_and_is_refused_without_breaking_a_rule() {
 fn the_same_seed_gives_the_same_commands() {
     (0..4).for_each(|seed| assert_eq!(run(&options(seed)), run(&options(seed))));
 }
-
-/// A standby returns from disks of a time when it was none, while its replicator retries a step.
-#[test]
-fn a_step_that_outlives_its_record_closes_no_region() {
-    let (report, _) = run(&options(41045));
-    assert_eq!(report.violation, None, "{report}");
-}

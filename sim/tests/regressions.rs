@@ -317,3 +317,16 @@ fn a_store_asks_the_oracle_again_before_it_refuses_a_timestamp() {
         "an_unavailable_oracle_is_asked_again_before_a_timestamp_is_refused",
     );
 }
+
+/// A standby returned from disks of a time when it was none, and got the mark that its replicator was retrying.
+#[test]
+fn a_step_that_outlives_its_record_closes_no_region() {
+    passes(41045, scenario("operator"), 20);
+    tested("nokv/tests/operating/standby_node.rs", "a_mark_that_the_record_does_not_call_for_is_fenced");
+}
+
+/// Every initial copy takes longer than the primary holds its garbage collection.
+#[test]
+fn a_longer_hold_lets_the_initial_copy_end() {
+    passes(42250, scenario("sites_restore"), 3);
+}

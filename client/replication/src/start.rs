@@ -24,8 +24,8 @@ pub struct Setup {
     /// Deletes the keys of the cluster that becomes the standby, instead of refusing it if it has any. If it is
     /// the standby already, all keys are copied again, while it keeps its last complete state.
     pub overwrite: bool,
-    /// How long the primary holds garbage collection for a standby that makes no progress. By default 24 hours, or as
-    /// it was set before.
+    /// How long the primary holds garbage collection for a standby that is behind or copying. By default 24 hours, or
+    /// as it was set before.
     pub hold_max: Option<Duration>,
 }
 

@@ -26,6 +26,8 @@ use crate::workloads::ledgers::{ACCOUNTS, OPENING};
 
 /// Pause before something is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long the operator waits for the initial copy under a short hold.
+const COPY_PATIENCE: Duration = Duration::from_secs(50);
 
 /// What happens once the standby follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +147,18 @@ impl Story {
         for number in 1..=self.random.between(1, 2) {
             self.services.spawn(replicate(self.sites.clone(), number, self.random.fork()));
         }
+        // A copy that takes longer than the hold begins again and again.
+        if self.has_short_hold {
+            match timeout(COPY_PATIENCE, self.readable()).await {
+                Ok(readable) => return readable.map(drop),
+                Err(_) => self.lengthen_hold().await?,
+            }
+        }
         self.readable().await.map(drop)
+    }
+
+    async fn lengthen_hold(&mut self) -> Result<(), String> {
+        self.start_with(Some(Duration::from_secs(3_600))).await
     }
 
     /// The only replicator dies, as a rule before the initial copy is complete.
@@ -347,7 +360,7 @@ impl Story {
         }
         // It can be shorter than the usual lag, of which the status warns.
         if has_standby && self.has_short_hold {
-            self.start_with(Some(Duration::from_secs(3_600))).await?;
+            self.lengthen_hold().await?;
         }
         // A former primary that has not rejoined has lost its standby for good.
         for (_, status) in status.into_iter().filter(|(side, _)| has_standby || *side == self.primary) {

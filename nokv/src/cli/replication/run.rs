@@ -127,7 +127,10 @@ fn describe(event: Event) -> Option<(String, Value)> {
         Event::RangeChanged => {
             plain("range_changed", "syncing: a key range was deleted or restored on the primary, or had a late commit")
         }
-        Event::FellBehind => plain("fell_behind", "syncing: the standby is behind the primary's safe point"),
+        Event::FellBehind => plain(
+            "fell_behind",
+            "syncing: the standby is behind the primary's safe point; if this repeats, raise --hold-max",
+        ),
         Event::Waiting => {
             plain("waiting", "waiting: a start, switchover, promotion, rejoin or recovery is in progress")
         }

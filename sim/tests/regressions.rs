@@ -330,3 +330,9 @@ fn a_step_that_outlives_its_record_closes_no_region() {
 fn a_longer_hold_lets_the_initial_copy_end() {
     passes(42250, scenario("sites_restore"), 3);
 }
+
+/// The writer had deleted every key of the prefix that the story restores.
+#[test]
+fn the_restore_that_is_paused_has_keys() {
+    passes(41267, scenario("jobs_damage"), 8);
+}

@@ -67,6 +67,10 @@ impl Story {
         ) {
             eventually("the log starts", async || operator.start_log(2_000).await).await?;
         }
+        if matches!(damage, Damage::PausedRestore | PausedRestoreBesideLog) {
+            // A restore of no keys is refused, and the random writes may have deleted them all.
+            eventually("a key is written", async || self.client.put("h/0", "0:").await).await?;
+        }
         let backup = operator.complete_backup().await?;
         self.write(random).await;
         sleep(random.millis(3_000, 8_000)).await;

@@ -94,7 +94,11 @@ impl Story {
         }
         let source = RestoreSource { scope: scope.into(), name: name.into(), new_name: new_name.into(), ..source };
         let outcome = self.restore(source, promised, &[(from, to)]).await?;
-        if let (Tenant::Prefix(prefix), true, Ok(_) | Err(Failure::Refused(_))) = (to, is_open, outcome)
+        // After a success, earlier timestamps cannot be read, so the scan below would not see the loss.
+        if scope == Scope::Prefix && outcome.is_ok() && self.latest(self.addr(), to).is_empty() {
+            return Err(format!("a restore of nothing is refused: {to:?} is empty after {outcome:?}").into());
+        }
+        if let (Tenant::Prefix(prefix), true, Err(Failure::Refused(_))) = (to, is_open, outcome)
             && self.latest(self.addr(), to).is_empty()
             && let Ok(found) = self.addr().client.scan_at(ScanRange::prefix(prefix), usize::MAX, earlier).await
             && self.states(&[self.addr().id], to, earlier.0..=earlier.0).iter().all(|it| !it.is_empty())

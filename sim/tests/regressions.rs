@@ -336,3 +336,9 @@ fn a_longer_hold_lets_the_initial_copy_end() {
 fn the_restore_that_is_paused_has_keys() {
     passes(41267, scenario("jobs_damage"), 8);
 }
+
+/// The job of a backup whose caller had given up appeared, paused, after the operator had settled all others.
+#[test]
+fn a_job_that_begins_after_its_caller_has_left_is_settled() {
+    passes(41838, scenario("jobs"), 8);
+}

@@ -127,10 +127,8 @@ impl Story {
             faults.end(world);
             world.backup_target().set_down(false);
             world.backup_target().fail_next(0);
-            if options.scenario == SLOW || pair.contains(&pairs::Work::Log) {
-                // A command that was given up may still be checking the location, and then start its job.
-                sleep(Duration::from_secs(5)).await;
-            }
+            // A command that was given up may still be checking the location, and then start its job.
+            sleep(Duration::from_secs(5)).await;
         }
         self.settle(random).boxed_local().await?;
         // After a restore, the next automatic backup may be minutes away.

@@ -24,7 +24,7 @@ use nokv_server::problem_failpoints as problems;
 pub struct Mutation {
     /// Name of its failpoint.
     pub name: &'static str,
-    /// The code that it is in, or the scenario that finds it.
+    /// The code that it is in, or the scenario that finds it. With `*`, all scenarios of that prefix.
     pub place: &'static str,
     /// Seeds, of all scenarios in turn (of those with placement, if it is there), within which it must be found.
     pub within_seeds: u64,
@@ -54,13 +54,13 @@ pub const MUTATIONS: [Mutation; 157] = [
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
     mutation(failpoint::APPLY_OLD_EPOCH, "raftstore: apply", 600),
     mutation(failpoint::DIGEST_AFTER_BATCH, "raftstore: digests", 12),
-    mutation(failpoint::DESTROY_BEFORE_ALL_IS_APPLIED, "raftstore: leave", 5_000),
-    mutation(failpoint::REUSE_PARENTS_PEER_IDS, "raftstore: split", 2_000),
-    mutation(failpoint::CONF_CHANGE_BEFORE_APPLY, "raftstore: members", 2_000),
-    mutation(failpoint::REMOVED_LEADER_GOES_ON, "raftstore: members", 2_000),
-    mutation(failpoint::FORGET_REMOVED_PEERS, "raftstore: admission", 2_000),
-    mutation(failpoint::MERGE_WITHOUT_SOURCE, "raftstore: merge", 1_000),
-    mutation(failpoint::MERGE_IN_ANY_EPOCH, "raftstore: merge", 1_000),
+    mutation(failpoint::DESTROY_BEFORE_ALL_IS_APPLIED, "merges*", 5_000),
+    mutation(failpoint::REUSE_PARENTS_PEER_IDS, "splits_members*", 2_000),
+    mutation(failpoint::CONF_CHANGE_BEFORE_APPLY, "members*", 2_000),
+    mutation(failpoint::REMOVED_LEADER_GOES_ON, "members*", 2_000),
+    mutation(failpoint::FORGET_REMOVED_PEERS, "members*", 2_000),
+    mutation(failpoint::MERGE_WITHOUT_SOURCE, "merges*", 1_000),
+    mutation(failpoint::MERGE_IN_ANY_EPOCH, "merges*", 1_000),
     mutation(failpoint::FORGET_ROLLBACK_MARK, "percolator: effects", 600),
     mutation(failpoint::OVERLOOK_NEWER_COMMITS, "percolator: prewrite", 40),
     mutation(failpoint::FORGET_NEWEST_RECORDS, "percolator: newest records", 200),
@@ -251,6 +251,10 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
             "client: validate" | "client: scan" => Scenario::of(&crate::isolation::SERIALIZABLE, seed),
             place if place.starts_with("gateway") => Scenario::of(&crate::gateways::GATEWAYS, seed),
             place if place.starts_with("client-go") => Scenario::of(&GO_CLIENTS, seed),
+            place if place.ends_with('*') => {
+                let has_prefix = |it: &Scenario| it.name.starts_with(place.trim_end_matches('*'));
+                Scenario::of(&Vec::from_iter(Scenario::all().filter(has_prefix)), seed)
+            }
             place => Scenario::named(place).unwrap_or_else(|| Scenario::of_seed(seed)),
         };
         // Longer faults would only follow the end of the story.

@@ -54,6 +54,12 @@ fn a_recovery_finds_the_leader_of_placement_after_the_former_one_has_left() {
     assert!(run_all(42671..42672).recovered > 0);
 }
 
+/// One region takes all writes, so its followers are level with the leader only for a part of each tick.
+#[test]
+fn replicas_are_found_equal_under_steady_writes() {
+    assert!(run_all(62187..62188).created > 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

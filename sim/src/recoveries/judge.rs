@@ -66,7 +66,8 @@ pub(super) fn report_to(map: &mut RegionMap, regions: Vec<Region>) -> Result<(),
 pub(super) async fn replicate(world: &Arc<World>) -> Result<(), String> {
     let (began, mut random, mut whole) = (Instant::now(), world.random(), Vec::new());
     loop {
-        sleep(Duration::from_millis(200)).await;
+        // A multiple of the tick would always look at the same phase of a write, in which a follower may be behind.
+        sleep(Duration::from_millis(197)).await;
         let (regions, mut missing) = (serving(world).await?, Ok(()));
         // Followers apply a write after their leader, so under writes the regions need not be equal at the same moment.
         for (leader, region) in leader_regions(world) {

@@ -296,3 +296,41 @@ fn a_split_that_the_log_does_not_call_committed_is_seen() {
     nokv_engine::failpoint::set(Some(nokv_engine::failpoint::FORGET_COMMIT_BEHIND_SPLIT));
     the_parents_log_alone_says_that_a_split_is_committed();
 }
+
+/// The new region may have acknowledged entries on this store, and only the split gives it its data.
+#[test]
+fn a_removed_parent_applies_its_split_before_it_goes() {
+    let mut cluster = cluster();
+    let _outcome = cluster.node(1).put(1, b"z", b"kept");
+    cluster.run(Duration::from_millis(50));
+    cluster.node(3).held = true;
+    let _outcome = cluster.node(1).split(1, 2, b"m");
+    cluster.run(Duration::from_millis(50));
+    let removed = cluster.node(3).state(1).peer;
+    let _outcome = cluster.node(1).change_members(1, vec![MemberChange::Remove(PeerId(removed.id))], false);
+    cluster.run(Duration::from_millis(50));
+
+    let leader = cluster.node(1).state(1);
+    let node = cluster.node(3);
+    node.held = false;
+    node.send(StoreMessage::Raft(RaftMessage {
+        region_id: 1,
+        from_peer: Some(leader.peer),
+        to_peer: Some(removed),
+        region_epoch: leader.region.region_epoch,
+        is_tombstone: true,
+        ..RaftMessage::default()
+    }));
+    node.work().unwrap();
+    assert!(node.find(2).is_some() && node.value(b"z").is_some(), "the new region is lost");
+    cluster.run(Duration::from_secs(5));
+    assert!(cluster.node(3).find(1).is_none(), "the parent goes afterwards");
+}
+
+#[cfg(feature = "failpoints")]
+#[test]
+#[should_panic(expected = "the new region is lost")]
+fn a_parent_that_goes_before_its_split_is_seen() {
+    nokv_engine::failpoint::set(Some(nokv_engine::failpoint::DESTROY_BEFORE_ALL_IS_APPLIED));
+    a_removed_parent_applies_its_split_before_it_goes();
+}

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 157] = [
+pub const MUTATIONS: [Mutation; 156] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -54,7 +54,6 @@ pub const MUTATIONS: [Mutation; 157] = [
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
     mutation(failpoint::APPLY_OLD_EPOCH, "raftstore: apply", 600),
     mutation(failpoint::DIGEST_AFTER_BATCH, "raftstore: digests", 12),
-    mutation(failpoint::DESTROY_BEFORE_ALL_IS_APPLIED, "merges*", 5_000),
     mutation(failpoint::REUSE_PARENTS_PEER_IDS, "splits_members*", 2_000),
     mutation(failpoint::CONF_CHANGE_BEFORE_APPLY, "members*", 2_000),
     mutation(failpoint::REMOVED_LEADER_GOES_ON, "members*", 2_000),

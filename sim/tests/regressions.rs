@@ -5,10 +5,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use nokv_engine::coverage;
-use nokv_engine::failpoint::DESTROY_BEFORE_ALL_IS_APPLIED;
 use nokv_raftstore::coverage::{BROKEN_APPEND, COMPACTION_LOST, SPLIT_WITH_COMMITTED_LOG};
 use nokv_server::executor::coverage::REPLICA_AHEAD;
-use nokv_sim::mutations::{MUTATIONS, Mutation};
 use nokv_sim::scenario::STRANGE;
 
 use crate::scenarios::{passes, scenario};
@@ -54,9 +52,10 @@ fn tested(file: &str, test: &str) {
 }
 
 /// The row of the mutation check that plants the bug again.
+#[cfg(feature = "failpoints")]
 #[track_caller]
-fn planted(bug: &str) -> &'static Mutation {
-    MUTATIONS.iter().find(|mutation| mutation.name == bug).expect("a row of MUTATIONS")
+fn planted(bug: &str) -> &'static nokv_sim::mutations::Mutation {
+    nokv_sim::mutations::MUTATIONS.iter().find(|mutation| mutation.name == bug).expect("a row of MUTATIONS")
 }
 
 /// A leader whose follower rejected an empty append put entries into that append (raft-rs with `batch_append`): the
@@ -123,8 +122,7 @@ fn a_removed_learner_goes_in_the_end() {
 fn a_region_is_created_again_before_its_parent_goes() {
     passes(230, scenario("merges_crashes"), 20);
     tested("raftstore/tests/races.rs", "the_parents_log_alone_says_that_a_split_is_committed");
-    // The other half of the fix has a planted bug, which only `--mutations` searches for.
-    planted(DESTROY_BEFORE_ALL_IS_APPLIED);
+    tested("raftstore/tests/races.rs", "a_removed_parent_applies_its_split_before_it_goes");
 }
 
 /// A client asked for a region that was merged into one that did not hold its keys any more, again and again.

@@ -60,16 +60,26 @@ impl Suspect {
 
     /// Runs a command as `ann`: what it prints, or its error, or that of the node if that ends meanwhile.
     pub fn ask(&self, words: &[&str]) -> Result<String, String> {
+        self.ask_until(words, || false)
+    }
+
+    /// The same, but the command is ended with an error once it `is_futile`.
+    pub fn ask_until(&self, words: &[&str], is_futile: impl Fn() -> bool) -> Result<String, String> {
         let mut command = Command::new(binary());
         command.args(words).args(["--addr", &self.address, "--timeout", "60"]).args(&self.reach);
         let asking = Process::spawn(&mut command);
-        until("a command or the node ends", || asking.has_ended() || self.has_ended());
+        until("a command or the node ends", || asking.has_ended() || self.has_ended() || is_futile());
         let (status, said) = (asking.kill(), asking.output() + &asking.log());
         match status.success() {
             true => Ok(said),
             false if self.has_ended() || self.log().contains("fatal:") => Err(last_words(self)),
             false => Err(said),
         }
+    }
+
+    /// True if the store has found that placement has gone back. It then serves nothing until the loss is accepted.
+    pub fn was_held(&self) -> bool {
+        self.log().contains("placement was started from older disks")
     }
 
     /// Waits until the node has placement's latest table of users.

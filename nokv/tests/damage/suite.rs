@@ -10,7 +10,7 @@ use super::files::{Files, kind_of};
 use super::judge::{self, Outcome, Subject};
 use super::matrix::{Case, Ending, History, draw};
 use super::node::{Suspect, db};
-use crate::harness::Certificates;
+use crate::harness::{Certificates, until};
 
 /// Cases that a short run always has, beside one for each kind of file.
 const ALWAYS: [&str; 14] = [
@@ -76,24 +76,28 @@ fn history() -> (History, Cluster) {
     )
 }
 
+/// Reads all keys. If the store is held, that takes the command that the manual gives.
+fn scan(node: &Suspect) -> Result<String, String> {
+    match node.ask_until(&["scan"], || node.was_held()) {
+        _ if node.was_held() => node.ask(&["recover", "rewound", "--accept-loss"]).and_then(|_| node.ask(&["scan"])),
+        // A store that finds an older copy of its files begins a history, which ends a read that is in progress.
+        Err(error) if error.contains("during the operation") && node.log().contains("older copy of its disk") => {
+            node.ask(&["scan"])
+        }
+        rows => rows,
+    }
+}
+
 impl Cluster {
-    fn read(&self, directory: &Path) -> Result<Outcome, String> {
-        let node = Suspect::start(directory, Some(&self.certificates), &[])?;
+    fn read(&self, node: &Suspect) -> Result<Outcome, String> {
         if node.serves_anybody() {
             return Ok(Outcome::Wrong("permissions are off".to_owned()));
         }
-        // A store that finds an older copy of its files begins a history, which ends a read that is in progress.
-        let rows = match node.ask(&["scan"]) {
-            Err(error) if error.contains("during the operation") && node.log().contains("older copy of its disk") => {
-                node.ask(&["scan"])
-            }
-            rows => rows,
-        };
-        let rows: BTreeSet<String> = rows?.lines().map(str::to_owned).collect();
+        let rows: BTreeSet<String> = scan(node)?.lines().map(str::to_owned).collect();
         let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
         Ok(if node.serves_anybody() {
             Outcome::Wrong("permissions have gone off".to_owned())
-        } else if rows == self.all && has_snapshot {
+        } else if rows == self.all && has_snapshot && !node.was_held() {
             Outcome::Intact
         } else if rows.is_superset(&self.earlier) && rows.is_subset(&self.all) {
             Outcome::LostLatest
@@ -105,7 +109,8 @@ impl Cluster {
 
 impl Subject for Cluster {
     fn open(&self, directory: &Path) -> Outcome {
-        self.read(directory).unwrap_or_else(Outcome::Refused)
+        let node = Suspect::start(directory, Some(&self.certificates), &[]);
+        node.and_then(|node| self.read(&node)).unwrap_or_else(Outcome::Refused)
     }
 
     fn check(&self, directory: &Path) -> Result<(), String> {
@@ -187,6 +192,29 @@ fn run_cases(part: Part) {
     if !cases.is_empty() {
         judge::run(&cluster, cases, 2);
     }
+}
+
+/// The cases reach this only if the store has renewed its receipt between the copies. Each start renews it.
+#[test]
+fn a_node_whose_placement_has_gone_back_is_held_until_the_loss_is_accepted() {
+    let ((history, cluster), folder) = (history(), tempfile::tempdir().unwrap());
+    let directory = folder.path().join("data");
+    let start = || Suspect::start(&directory, Some(&cluster.certificates), &[]).unwrap();
+    history.stopped.write(&directory);
+    for _ in 0..2 {
+        let node = start();
+        node.ask(&["scan"]).unwrap();
+        node.stop();
+    }
+    std::fs::remove_dir_all(directory.join("placement")).unwrap();
+    let of_placement = history.older.0.keys().filter(|name| name.contains("placement"));
+    of_placement.for_each(|name| history.older.write_one(&directory, name));
+
+    let node = start();
+    assert_eq!((cluster.read(&node), node.was_held()), (Ok(Outcome::LostLatest), true));
+    assert_eq!(node.ask(&["scan"]).unwrap().lines().map(str::to_owned).collect::<BTreeSet<_>>(), cluster.all);
+    node.ask(&["put", "key", "value"]).unwrap();
+    until("the store reports again", || node.ask(&["cluster", "status"]).is_ok_and(|it| !it.contains("stalled")));
 }
 
 mod a_damaged_directory_has_all_writes_or_is_refused {

@@ -129,7 +129,8 @@ fn describe(event: Event) -> Option<(String, Value)> {
         }
         Event::FellBehind => plain(
             "fell_behind",
-            "syncing: the standby is behind the primary's safe point; if this repeats, raise --hold-max",
+            "syncing: the standby is behind the primary's safe point; if this repeats, run `nokv replication start` \
+             with a higher --hold-max",
         ),
         Event::Waiting => {
             plain("waiting", "waiting: a start, switchover, promotion, rejoin or recovery is in progress")

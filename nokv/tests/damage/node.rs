@@ -22,6 +22,12 @@ pub fn db(directory: &Path, words: &[&str]) -> Result<String, String> {
     run(&[&["db", "--dir", directory.to_str().unwrap()], words].concat())
 }
 
+/// Replaces placement's data and its watermark by `older` ones.
+pub fn put_placement_back(older: &Files, workdir: &Path) {
+    std::fs::remove_dir_all(workdir.join("placement")).unwrap();
+    older.0.keys().filter(|name| name.contains("placement")).for_each(|name| older.write_one(workdir, name));
+}
+
 /// Waits for the end of a node, and returns its error.
 fn last_words(node: &Process) -> String {
     let (code, log) = node.wait();

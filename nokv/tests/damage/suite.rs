@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::files::{Files, kind_of};
 use super::judge::{self, Outcome, Subject};
 use super::matrix::{Case, Ending, History, draw};
-use super::node::{Suspect, db};
+use super::node::{Suspect, db, put_placement_back};
 use crate::harness::{Certificates, until};
 
 /// Cases that a short run always has, beside one for each kind of file.
@@ -95,7 +95,7 @@ impl Cluster {
         }
         let rows: BTreeSet<String> = scan(node)?.lines().map(str::to_owned).collect();
         let has_snapshot = node.ask(&["snapshot", "list"])?.contains("latest");
-        Ok(if node.serves_anybody() {
+        Ok(if node.serves_anybody() || node.was_held() && !is_enabled(node)? {
             Outcome::Wrong("permissions have gone off".to_owned())
         } else if rows == self.all && has_snapshot && !node.was_held() {
             Outcome::Intact
@@ -206,9 +206,7 @@ fn a_node_whose_placement_has_gone_back_is_held_until_the_loss_is_accepted() {
         node.ask(&["scan"]).unwrap();
         node.stop();
     }
-    std::fs::remove_dir_all(directory.join("placement")).unwrap();
-    let of_placement = history.older.0.keys().filter(|name| name.contains("placement"));
-    of_placement.for_each(|name| history.older.write_one(&directory, name));
+    put_placement_back(&history.older, &directory);
 
     let node = start();
     assert_eq!((cluster.read(&node), node.was_held()), (Ok(Outcome::LostLatest), true));

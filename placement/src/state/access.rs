@@ -1,5 +1,5 @@
 //! Users, roles and tokens: one table, whose revision grows with each change. Nodes compare it, and take the table over
-//! when it differs.
+//! when it is higher than theirs. So no revision may be given out twice, even after placement has lost changes.
 
 use std::sync::Arc;
 
@@ -10,10 +10,12 @@ use nokv_proto::accesspb::{AccessChange, AccessTable, NewToken, Role, Token, Use
 use prost::Message as _;
 
 use super::records::{AccessRecord, Records};
-use super::{MetadataEntries, Refusal, Reply, State};
+use super::{MetadataEntries, RecoveryChange, Refusal, Reply, State};
 
 /// The most bytes of the table: nodes fetch it whole, in one message.
 pub(super) const TABLE_BYTES_MAX: usize = 2 << 20;
+/// No cluster has reached this revision, and later ones do not overflow.
+const REVISION_MAX: u64 = 1 << 62;
 
 impl State {
     /// Roles, users and tokens, each sorted by name.
@@ -66,6 +68,37 @@ impl State {
         Ok(Reply::Done)
     }
 
+    /// [`RecoveryChange::Rewound`], which also takes the table that the stores have `kept` if it is newer. The revision
+    /// then leaps to the clock, past any that was lost: each store takes this table, also an `absent` one that returns.
+    ///
+    /// # Errors
+    /// [`Refusal`]; nothing was changed.
+    #[doc(hidden)]
+    pub fn accept_old_disks(
+        &mut self,
+        absent: Vec<u64>,
+        kept: Option<AccessTable>,
+        batch: &mut WriteBatch,
+    ) -> Result<(), Refusal> {
+        let kept = checked(kept.unwrap_or_default())?;
+        let may_have_users = self.access.revision != 0 || kept.revision != 0 || !absent.is_empty();
+        self.change_recovery(RecoveryChange::Rewound(absent), batch)?;
+        self.adopt_access(kept, batch);
+        if may_have_users {
+            let revision = self.timestamp_bound_ms.max(self.access.revision + 1);
+            self.replace_access(AccessTable { revision, ..AccessTable::clone(&self.access) }, batch);
+        }
+        Ok(())
+    }
+
+    /// Takes a store's table if it has changes that placement has lost.
+    pub(super) fn adopt_access(&mut self, table: AccessTable, batch: &mut WriteBatch) {
+        if table.revision > self.access.revision {
+            self.journal(&MetadataEntries::of(&self.access, []), &MetadataEntries::of(&table, []), batch);
+            self.replace_access(table, batch);
+        }
+    }
+
     /// Replaces the table by a checked one.
     pub(super) fn replace_access(&mut self, table: AccessTable, batch: &mut WriteBatch) {
         let (old, mut records) = (&*self.access, Records(batch));
@@ -75,6 +108,16 @@ impl State {
         records.access(&AccessRecord { revision: table.revision, enabled: table.enabled });
         self.access = Arc::new(table);
     }
+}
+
+/// A table from outside, sorted.
+fn checked(table: AccessTable) -> Result<AccessTable, Refusal> {
+    if table.encoded_len() > TABLE_BYTES_MAX || table.revision > REVISION_MAX {
+        return Err(Refusal::AccessFull);
+    }
+    Rules::compile(&table)?;
+    let mut sorted = AccessTable { revision: table.revision, enabled: table.enabled, ..AccessTable::default() };
+    apply(&mut sorted, Change::PutAll(table), 0, &mut Records(&mut WriteBatch::new())).map(|()| sorted)
 }
 
 fn write_differences<T: Named + PartialEq>(old: &[T], new: &[T], mut write: impl FnMut(&str, Option<&T>)) {

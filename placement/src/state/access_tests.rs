@@ -4,6 +4,7 @@
 use nokv_access::{Action, KeySpace, ROOT};
 use nokv_engine::{Engine as _, MemoryEngine};
 use nokv_proto::accesspb::{Grant, Operation};
+use nokv_proto::version::Version;
 
 use super::*;
 use crate::state::Command;
@@ -168,4 +169,56 @@ fn a_change_of_what_was_changed_meanwhile_is_refused() {
     assert_eq!(cluster.decide(at(1, role("c"))), Err(Refusal::AccessChanged));
     let unknown = Command::ChangeAccess { change: AccessChange::default(), caller: Caller::Node };
     assert!(matches!(cluster.decide(unknown), Err(Refusal::Wrong(_))));
+}
+
+impl Cluster {
+    /// After the first `count` of five changes, with its clock at `bound_ms`.
+    fn after(count: usize, bound_ms: u64) -> Self {
+        let mut cluster = Self::new();
+        cluster.write(|state, batch| state.begin_at(Version::CURRENT, false, batch));
+        cluster.decide(Command::RaiseTimestampBound { bound_ms }).unwrap();
+        let (enable, drop) = (Change::Enable(true), Change::DropUser("bob".into()));
+        for change in [role("app"), user("bob", &["app"]), token("t", "bob", 0), enable, drop].into_iter().take(count) {
+            cluster.change_as(Caller::Node, change).unwrap();
+        }
+        cluster
+    }
+
+    fn write<T>(&mut self, work: impl FnOnce(&mut State, &mut WriteBatch) -> T) -> T {
+        let mut batch = WriteBatch::new();
+        let outcome = work(&mut self.state, &mut batch);
+        self.engine.write(&batch, false).unwrap();
+        assert_eq!(State::load(&self.engine.view()).unwrap().access(), self.state.access());
+        outcome
+    }
+
+    fn rewind(&mut self, absent: &[u64], kept: &AccessTable) -> Result<AccessTable, Refusal> {
+        self.write(|state, batch| state.accept_old_disks(absent.to_vec(), Some(kept.clone()), batch))?;
+        Ok(AccessTable::clone(self.state.access()))
+    }
+}
+
+/// Placement goes back to each of its states, and so do the stores. An absent store has the last one.
+#[test]
+fn a_rewind_keeps_the_newest_table_and_passes_every_lost_revision() {
+    let tables = Vec::from_iter((0..=5).map(|count| AccessTable::clone(Cluster::after(count, 1).state.access())));
+    for (own, kept) in (0..36).map(|it| (it / 6, it % 6)) {
+        let first = Cluster::after(own, 1_000).rewind(&[3], &tables[kept]).unwrap();
+        assert_eq!(first, AccessTable { revision: first.revision, ..tables[own.max(kept)].clone() });
+        assert!(first.revision > tables[5].revision);
+        let from_the_same_disks = Cluster::after(own, 2_000).rewind(&[2], &tables[kept]).unwrap();
+        assert!(from_the_same_disks.revision > first.revision + 5);
+    }
+    assert_eq!(Cluster::after(0, 1_000).rewind(&[], &tables[0]), Ok(AccessTable::default()));
+}
+
+#[test]
+fn a_rewind_with_an_invalid_table_changes_nothing() {
+    let mut cluster = Cluster::after(2, 1_000);
+    let before = (AccessTable::clone(cluster.state.access()), cluster.state.lineage().clone());
+    let newer = AccessTable { revision: 9, ..before.0.clone() };
+    for table in [AccessTable { roles: Vec::new(), ..newer.clone() }, AccessTable { revision: u64::MAX, ..newer }] {
+        assert!(cluster.rewind(&[], &table).is_err());
+        assert_eq!((&**cluster.state.access(), cluster.state.lineage()), (&before.0, &before.1));
+    }
 }

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use super::records::{Kind, Records};
 use super::stores::set_state;
-use super::{LoadError, MetadataEntries, RECORD_CF, Refusal, Reply, State, StoreRecord};
+use super::{LoadError, RECORD_CF, Refusal, Reply, State, StoreRecord};
 
 /// Timestamps continue this far above all that the survivors know, in milliseconds.
 const TIMESTAMP_MARGIN_MS: u64 = 60_000;
@@ -161,10 +161,9 @@ impl State {
         self.safe_point = self.safe_point.max(highest(|it| it.safe_point));
         Records(batch).safe_point(self.safe_point);
         let newest = stores.iter().filter_map(|it| it.access.as_ref()).max_by_key(|table| table.revision);
-        if let Some(table) = newest.filter(|table| table.revision > self.access.revision) {
+        if let Some(table) = newest {
             self.set_metadata_clock(self.timestamp_bound_ms << LOGICAL_BITS);
-            self.journal(&MetadataEntries::of(&self.access, []), &MetadataEntries::of(table, []), batch);
-            self.replace_access(table.clone(), batch);
+            self.adopt_access(table.clone(), batch);
         }
         Ok(())
     }

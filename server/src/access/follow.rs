@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use nokv_access::Rules;
 use nokv_client::PlacementLink;
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{AccessFollower, GetAccessRequest, GetAccessResponse, Revocations};
 use nokv_transport::StoreId;
@@ -28,8 +29,8 @@ impl Access {
         let every = shortened("NOKV_TEST_ACCESS_POLL_MS", EVERY);
         // What went wrong last is said once.
         let mut complaint = String::new();
-        let revision = self.rules().revision();
-        let mut is_kept = self.0.kept.as_ref().is_none_or(|path| kept_table::has(path, revision));
+        // A placement that was out of reach may have lost a change, and have given its revision to another.
+        let mut is_kept = false;
         loop {
             let mut is_new = false;
             let known = self.rules_for_long();
@@ -52,7 +53,8 @@ impl Access {
                     (is_new, is_kept) = (said.is_empty(), said.is_empty());
                     complaint = said;
                 }
-                _ => {}
+                Some(_) => {}
+                None => is_kept = false,
             }
             // Placement learns soon that this node has the new table: somebody may wait for that.
             let is_known = self.rules().is_known() && !is_new;
@@ -60,13 +62,21 @@ impl Access {
         }
     }
 
+    /// True if this table counts, and is kept.
+    fn has(&self, table: &AccessTable) -> bool {
+        let counts = self.rules().is_known() && self.rules().revision() == table.revision;
+        counts && self.0.kept.as_ref().is_some_and(|path| kept_table::has(path, table))
+    }
+
     /// The table is written on another thread: a sync that hangs must not stop a request thread.
     async fn take_over(&self, response: GetAccessResponse, log: &Logger) -> Result<(), String> {
         let (access, table) = (self.clone(), response.table.unwrap_or_default());
         let (revision, enabled) = (table.revision, table.enabled);
-        let taken = tokio::task::spawn_blocking(move || access.take(&table)).await;
-        taken.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        info!(log, "updated permissions"; "revision" => revision, "enabled" => enabled);
+        let take = move || if access.has(&table) { Ok(false) } else { access.take(&table).map(|()| true) };
+        let taken = tokio::task::spawn_blocking(take).await;
+        if taken.map_err(|error| error.to_string())?.map_err(|error| error.to_string())? {
+            info!(log, "updated permissions"; "revision" => revision, "enabled" => enabled);
+        }
         Ok(())
     }
 }

@@ -27,9 +27,9 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Result<AccessTable, Damaged
     Ok(copies.into_iter().flatten().max_by_key(|copy| copy.as_ref().ok().map(|table| table.revision)))
 }
 
-/// True if both copies are intact and have this revision.
-pub(super) fn has(path: &Path, revision: u64) -> bool {
-    let is_it = |path: &Path| matches!(read_one(path), Ok(Some(Ok(table))) if table.revision == revision);
+/// True if both copies are intact and have this table.
+pub(super) fn has(path: &Path, table: &AccessTable) -> bool {
+    let is_it = |path: &Path| matches!(read_one(path), Ok(Some(Ok(kept))) if kept == *table);
     is_it(path) && is_it(&path.with_extension(COPY))
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, RaftLog, ReadView as _, WriteOp, WriteOps};
 use nokv_percolator::{Holders, Key};
 use nokv_placement::state::State;
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::{Fence, PlacementLog, StoreInspection, StoreWatermarks};
 use nokv_raftstore::entry::Payload;
@@ -55,6 +56,7 @@ impl<E: Engine> StoreDisk<E> {
             placement: self.placement_log()?,
             member_store_ids: members.into_iter().collect(),
             watermarks: with_watermarks.then(|| self.watermarks(&ident, &regions)).transpose()?,
+            access: self.access()?,
         })
     }
 
@@ -85,6 +87,11 @@ impl<E: Engine> StoreDisk<E> {
         Ok(Some(PlacementLog { region: Some(region), term, last_term, last_index }))
     }
 
+    fn access(&self) -> Result<Option<AccessTable>, StoreError> {
+        let unreadable = |error| StoreError::Mismatch(format!("failed to read the file \"access\": {error}"));
+        Access::stored_table(&self.workdir).map_err(unreadable)
+    }
+
     fn watermarks(&self, ident: &StoreIdent, regions: &[Region]) -> Result<StoreWatermarks, StoreError> {
         let (engine, log) = &self.data;
         let mut marks = StoreWatermarks { id: ident.store.0.max(ident.peer_floor.0), ..StoreWatermarks::default() };
@@ -106,8 +113,7 @@ impl<E: Engine> StoreDisk<E> {
             load_regions(engine)?.values().for_each(|record| note_ids(&mut marks, &record.region));
         }
         marks.safe_point = marks.safe_point.max(applied_safe_point(engine)?);
-        let unreadable = |error| StoreError::Mismatch(format!("failed to read the file \"access\": {error}"));
-        marks.access = Access::stored_table(&self.workdir).map_err(unreadable)?;
+        marks.access = self.access()?;
         marks.clock_ms = now_ms();
         Ok(marks)
     }

@@ -36,8 +36,12 @@ impl Coordinator {
         let deadline = Instant::now() + self.timeout;
         loop {
             let asked = self.link.ask(|leader| {
-                let request =
-                    ChangeRecoveryRequest { step: step.into(), fence: fence.cloned(), id_count: 1, rewound: false };
+                let request = ChangeRecoveryRequest {
+                    step: step.into(),
+                    fence: fence.cloned(),
+                    id_count: 1,
+                    ..Default::default()
+                };
                 async move { RecoveryFenceClient::new(leader.channel()).change_recovery(request).await }
             });
             let status = match asked.await {

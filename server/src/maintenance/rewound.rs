@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::PeerRole;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::replica_report::State;
@@ -16,13 +17,18 @@ use super::{Coordinator, Error, Running, Survey, stores_text};
 impl Coordinator {
     /// Refuses disks of different ages. Every store must respond, except those in `without`. Changes nothing.
     /// With `accepts_loss`, a disk may be newer than placement's if the logs show no difference.
-    pub async fn check_old_disks(&self, without: &[u64], accepts_loss: bool) -> Result<(), Error> {
+    /// Returns the newest table of users on the other stores.
+    pub async fn check_old_disks(&self, without: &[u64], accepts_loss: bool) -> Result<Option<AccessTable>, Error> {
         let survey = self.survey_all(without).await?;
         let reports = || try_join_all(survey.running.values().map(Running::replicas));
         // Twice, so that what commits meanwhile is not taken for missing.
         let (ahead, behind) = mixed_stores(&reports().await?, &reports().await?);
         if ahead.is_empty() {
-            return if accepts_loss { Ok(()) } else { self.check_none_newer(&survey).await };
+            if !accepts_loss {
+                self.check_none_newer(&survey).await?;
+            }
+            let kept = survey.running.into_iter().filter(|(store, _)| !without.contains(store));
+            return Ok(kept.filter_map(|(_, store)| store.inspection.access).max_by_key(|table| table.revision));
         }
         let (ahead, behind) = (stores_text(ahead), stores_text(behind));
         let text = format!("the disks are of different ages: commits on {ahead} are missing on {behind}");

@@ -62,7 +62,7 @@ impl PlacementCalls {
             let stores =
                 self.view(0).await?.stores.into_iter().filter_map(|it| Some((it.store.as_ref()?.id, it.state())));
             let (up, away): (Vec<_>, Vec<_>) = stores
-                .filter(|(id, condition)| known_by(*id) < revision && *condition != Tombstone)
+                .filter(|(id, condition)| known_by(*id) != revision && *condition != Tombstone)
                 .partition(|(_, condition)| !matches!(condition, Disconnected | Down | Removing));
             let note = |(id, _)| format!("store {id} is not up, and may still accept revoked tokens");
             let Some((late, _)) = up.first() else { return Ok(away.into_iter().map(note).collect()) };

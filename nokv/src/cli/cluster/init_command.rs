@@ -261,7 +261,7 @@ async fn check_has_had_users(link: &PlacementLink, cluster_id: u64) -> Result<()
         let request = GetAccessRequest { cluster_id, ..GetAccessRequest::default() };
         PlacementClient::new(leader.channel()).max_decoding_message_size(usize::MAX).get_access(request).await
     });
-    if asked.await?.revision > 0 {
+    if asked.await?.table.is_some_and(|table| table.enabled || !table.users.is_empty()) {
         return Ok(());
     }
     let failure = Failure::refused(format!("cluster {cluster_id} is already initialized, without access control"));

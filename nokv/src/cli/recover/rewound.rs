@@ -28,7 +28,7 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     let cluster_id = record.and_then(|it| it.fence).map_or(0, |it| it.cluster_id);
     let version = placement.link().cluster_version().await.map_err(|status| unreached(&status))?;
     version.require(Feature::Histories).map_err(|disabled| Failure::refused(disabled.to_string()))?;
-    args.cluster.coordinator()?.check_old_disks(&args.without, args.accept_loss).await?;
+    let access = args.cluster.coordinator()?.check_old_disks(&args.without, args.accept_loss).await?;
     let site = args.cluster.site()?;
     let effect = effect_on_replication(&site.status().await?.record.unwrap_or_default());
     if args.consent.shows_preview() {
@@ -41,7 +41,7 @@ pub(super) async fn run(args: &RewoundArgs) -> Result<Answer, Failure> {
     }
     let lost = args.without.iter().map(|&store_id| FencedStore { store_id, ..FencedStore::default() }).collect();
     let fence = Some(Fence { cluster_id, lost, ..Fence::default() });
-    let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, id_count: 0, rewound: true };
+    let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, id_count: 0, rewound: true, access };
     send(request).await.map_err(|failure| failure.after_change("run the command again"))?;
     let remedy = "the history has begun; start all stores, and run the command again";
     site.mark_again().await.map_err(|error| Failure::from(error).after_change(remedy))?;

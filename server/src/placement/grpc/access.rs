@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use nokv_access::{Caller, Rules};
 use nokv_engine::Engine;
-use nokv_placement::state::{Command, Refusal};
+use nokv_placement::state::{Command, Refusal, State};
 use nokv_proto::accesspb::access_change::Change;
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::{
     AccessFollower, ChangeAccessRequest, GetAccessRequest, GetAccessResponse, PlacementChangeResponse, WhoAmIRequest,
     WhoAmIResponse,
 };
+use nokv_proto::version::Feature;
 use nokv_raftstore::StoreId;
 use parking_lot::Mutex;
 use tonic::{Request, Status};
@@ -48,6 +49,19 @@ impl Followers {
             .any(|(it, at_ms)| it.revision < revision && now_ms.saturating_sub(*at_ms) < HEARD_WITHIN_MS)
     }
 
+    /// Why the table must not change: a running store has changes that placement has lost, and would ignore the next.
+    pub(super) fn ahead_of(&self, state: &State, now_ms: u64) -> Option<String> {
+        // Below this version, only further changes bring placement ahead again.
+        state.cluster_version().require(Feature::Histories).ok()?;
+        let is_ahead = |it: &AccessFollower| it.revision > state.access().revision && it.heard_ms < HEARD_WITHIN_MS;
+        let stores = Vec::from_iter(state.stores_up().map(|store| store.id()));
+        let store = self.of(&stores, now_ms).into_iter().find(is_ahead)?.store_id;
+        Some(format!(
+            "placement has lost changes of users and roles that store {store} has; start all nodes from their current \
+             disks; if those are lost, run `nokv recover rewound --dry-run`"
+        ))
+    }
+
     /// Why permissions would not protect these stores.
     pub(super) fn without_tls(&self, stores: impl Iterator<Item = StoreId>, now_ms: u64) -> Option<String> {
         let followers = self.0.lock();
@@ -68,15 +82,19 @@ impl Followers {
 
 impl<E: Engine> Placement<E> {
     /// The table, unless it is the one that is known.
-    pub(crate) fn access(&self, request: &GetAccessRequest) -> Result<GetAccessResponse, Status> {
+    pub(crate) async fn access(&self, request: &GetAccessRequest) -> Result<GetAccessResponse, Status> {
         self.check_cluster(Some(&header(request.cluster_id)))?;
         let (followers, now_ms) = (&self.inner.access_followers, self.now_ms());
-        let (table, stores, unconfirmed_ts) = self.look(|leader| {
+        let (mut table, stores, unconfirmed_ts) = self.look(|leader| {
             let stores: Vec<StoreId> = leader.state.stores_up().map(|store| store.id()).collect();
             (leader.state.access().clone(), stores, leader.unconfirmed_metadata().unwrap_or(0))
         })?;
         if let Some(follower) = request.follower {
             followers.note(follower, now_ms);
+            // The latest change may yet be lost, and a node never goes back.
+            if request.known_revision != Some(table.revision) {
+                table = self.with_state(|state, _| state.access().clone()).await?;
+            }
         }
         Ok(GetAccessResponse {
             revision: table.revision,
@@ -114,6 +132,15 @@ impl<E: Engine> Placement<E> {
         Ok(PlacementChangeResponse { refused, code: ErrorCode::Unconfirmed.to_string() })
     }
 
+    /// [`Followers::ahead_of`], unless this node only seems to lead.
+    async fn lost_access(&self) -> Result<Option<String>, PlacementError> {
+        let (followers, now_ms) = (self.inner.access_followers.clone(), self.now_ms());
+        match self.read_state(|state| followers.ahead_of(state, now_ms))? {
+            Some(_) => self.with_state(move |state, _| followers.ahead_of(state, now_ms)).await,
+            None => Ok(None),
+        }
+    }
+
     /// Changes it, for this caller.
     pub(crate) async fn change_access(
         &self,
@@ -122,6 +149,9 @@ impl<E: Engine> Placement<E> {
     ) -> Result<PlacementChangeResponse, Status> {
         self.check_cluster(Some(&header(request.cluster_id)))?;
         let change = request.change.unwrap_or_default();
+        if let Some(refused) = self.lost_access().await? {
+            return Ok(PlacementChangeResponse { refused, code: ErrorCode::Refused.to_string() });
+        }
         if change.change == Some(Change::Enable(true)) {
             let (followers, now_ms) = (&self.inner.access_followers, self.now_ms());
             let refused =

@@ -47,6 +47,9 @@ impl<E: Engine> Placement<E> {
             if request.cluster_id != state.cluster_id() {
                 return Err(OTHER_CLUSTER.to_owned());
             }
+            if let Some(refused) = followers.ahead_of(state, now_ms).filter(|_| !request.dry_run) {
+                return Err(refused);
+            }
             let unprotected = followers.without_tls(state.stores_up().map(|store| store.id()), now_ms);
             let response =
                 state.apply_metadata(&request, (&caller.unwrap_or(Caller::Unknown), unprotected.as_deref()), batch)?;

@@ -111,7 +111,7 @@ impl<E: Engine> PlacementCalls for ViewService<E> {
         if request.get_ref().follower.is_some() {
             Peer::check_node(request.extensions())?;
         }
-        self.0.access(&request.into_inner()).map(Response::new)
+        self.0.access(&request.into_inner()).await.map(Response::new)
     }
 
     async fn change_access(

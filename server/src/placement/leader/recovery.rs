@@ -35,7 +35,8 @@ impl<E: Engine> Placement<E> {
             Step::Read => drop(self.raftstore().view(&context()).await.map_err(PlacementError::from)?),
             Step::Begin if request.rewound => {
                 let absent = fence.lost.iter().map(|it| it.store_id).collect();
-                self.decide_recovery(RecoveryChange::Rewound(absent)).await?;
+                let accepted = self.with_state(|state, batch| state.accept_old_disks(absent, request.access, batch));
+                accepted.await?.map_err(PlacementError::from)?;
             }
             Step::Begin => self.decide_recovery(RecoveryChange::Begin(fence)).await?,
             Step::Finish => self.decide_recovery(RecoveryChange::Finish(fence.number)).await?,

@@ -60,6 +60,12 @@ fn replicas_are_found_equal_under_steady_writes() {
     assert!(run_all(62187..62188).created > 0);
 }
 
+/// The step of an interrupted run arrives after the next run has created a region for the same keys.
+#[test]
+fn a_late_step_creates_no_second_region() {
+    assert!(run_all(81269..81270).created > 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

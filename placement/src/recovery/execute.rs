@@ -239,9 +239,9 @@ impl<C: Cluster> Round<'_, C> {
             let wanted = region_of(range);
             let has_room =
                 |it: &u64| !self.survey.replicas().any(|old| old.store == *it && overlap(old.region, &wanted));
-            let stores = self.survey.stores.keys().copied().filter(has_room);
-            let load = |store: &u64| self.survey.replicas().filter(|replica| replica.store == *store).count();
-            let (store, id) = (stores.min_by_key(load).ok_or(RecoverError::NoRoom)?, self.id().await?);
+            // Not by load: a late step of an interrupted run must come to the same store, which refuses the second.
+            let store = self.survey.stores.keys().copied().find(has_room).ok_or(RecoverError::NoRoom)?;
+            let id = self.id().await?;
             let region = Some(self.region(id, range, store, &start).await?);
             self.step(store, id, Action::Create(Create { region, term: start.term, timestamp: start.timestamp }))
                 .await?;

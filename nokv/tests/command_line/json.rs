@@ -16,6 +16,7 @@ fn ids_and_timestamps_come_as_strings_that_commands_accept() {
         assert_eq!(rounded_fields(&out), [""; 0], "{line}: {out}");
         serde_json::from_str(out.lines().next().unwrap()).unwrap()
     };
+    node.until_healthy(&[]);
     let own = r#"{"id":471347273655648257}"#;
     let put = ask(&format!("put k {own}"));
     let at = put["commit_ts_str"].as_str().unwrap();

@@ -127,6 +127,16 @@ impl Deref for Node {
 }
 
 impl Node {
+    /// Waits until `cluster status` finds no problem, and returns it. A region serves before its heartbeat has told
+    /// placement of its leader, so a successful write does not imply that.
+    #[track_caller]
+    pub fn until_healthy(&self, flags: &[&str]) -> Value {
+        super::until("a healthy cluster", || match self.run(&[&["cluster", "status", "--json"], flags].concat()) {
+            (0, out, _) => Ok(serde_json::from_str::<Value>(&out).unwrap()),
+            (_, out, err) => Err(out + &err),
+        })
+    }
+
     /// Waits until the newest job of a kind meets a condition, and returns it.
     #[track_caller]
     pub fn until_job(&self, kind: &str, is_met: impl Fn(&Value) -> bool) -> Value {

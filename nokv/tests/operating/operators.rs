@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use nokv_proto::metapb::{Peer, Region, RegionEpoch, Store};
 use nokv_proto::pdpb::{
-    GetMembersRequest, PutStoreRequest, RegionHeartbeatRequest, RequestHeader, StoreHeartbeatRequest, StoreStats,
+    GetMembersRequest, GetRegionRequest, PutStoreRequest, RegionHeartbeatRequest, RequestHeader, StoreHeartbeatRequest,
+    StoreStats,
 };
 use tempfile::TempDir;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::harness::Node;
+use crate::harness::{Node, until_async};
 
 /// Far beyond anything that should happen.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -51,8 +52,11 @@ async fn a_leader_hears_of_an_operator_without_a_heartbeat() {
     let (beats, waiting) = tokio::sync::mpsc::channel(1);
     beats.send(beat).await.unwrap();
     let mut operators = placement.region_heartbeat(ReceiverStream::new(waiting)).await.unwrap().into_inner();
-    // It is known by now: the first response that is pushed can only follow the change below.
-    while node.json(&["cluster", "status"])["regions_without_leader"] != 0 {}
+    // Once it is known, the first response that is pushed can only follow the change below.
+    until_async("placement has the heartbeat", async || {
+        node.pd().await.get_region(GetRegionRequest::default()).await.unwrap().into_inner().leader == Some(peer(2))
+    })
+    .await;
     let (code, _, said) = node.run(&["store", "remove", "3"]);
     assert_eq!(code, 0, "{said}");
     let pushed =

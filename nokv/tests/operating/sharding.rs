@@ -62,6 +62,7 @@ fn the_data_commands_work_in_a_sharded_space() {
     assert_eq!(node.json(&["scan", "--space", "logs", "--limit", "2"])["next"], "e");
     assert_eq!((does(&node, "get --space logs e"), does(&node, "scan")), ("2\n".to_owned(), String::new()));
     assert_eq!(located(&node, "/shard"), BTreeSet::from([0, 1, 2, 3]));
+    node.until_healthy(&[]);
     let plain = &node.json(&["locate", "a"])[0];
     assert_eq!((&plain["shard"], &plain["leader"]["address"]), (&Value::Null, &json!(node.address)));
     assert_eq!(does(&node, "space drop logs"), "space logs dropped\n");

@@ -159,7 +159,7 @@ async fn a_salvaged_former_standby_refuses_reads_below_its_copy_and_can_replicat
     assert_eq!(west.client.get_at("k", first).await.unwrap_err().code(), ErrorCode::SnapshotTooOld);
     assert_eq!(west.client.get("k").await.unwrap().unwrap(), "2");
 
-    let id = &json(&west.command("cluster status"))["cluster_id"];
+    let id = &west.node.until_healthy(&[])["cluster_id"];
     let north = Cluster::start(&["--disk-reserve-mib", "0"]);
     north.client.put("n", "1").await.unwrap();
     let _replicator =

@@ -57,7 +57,7 @@ async fn a_feed_outlives_a_restart_and_is_told_of_an_old_disk_and_a_salvage() {
     cluster.restart_from("salvaged");
     assert!(is_invalidated(&cluster, feed.position().timestamp()) && !is_invalidated(&cluster, "whole"));
     assert!(does(&cluster.command("changes --name mirror --no-follow")).contains("\tinvalidated\t"));
-    assert_eq!(json(&cluster.command("cluster status"))["history"]["cause"], "salvage");
+    assert_eq!(cluster.node.until_healthy(&[])["history"]["cause"], "salvage");
     assert!(does(&cluster.command("cluster events")).contains("began: the cluster was salvaged"));
 }
 

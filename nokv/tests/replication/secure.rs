@@ -78,7 +78,7 @@ fn a_grant_by_name_survives_a_failover_and_the_standbys_own_does_not() {
         west.change(command);
     }
     let (address, directory) = (&west.cluster.node.address, west.certificates.directory());
-    let id = &json(&west.command("ann", "cluster status"))["cluster_id"];
+    let id = &west.cluster.node.until_healthy(&["--certs-dir", &directory, "--user", "ann"])["cluster_id"];
     let peer = format!("--peer-addr {address} --peer-certs-dir {directory} --peer-user ann --confirm-cluster {id}");
     spawn(&east.command("ann", &format!("replication start --overwrite {peer}"))).prints("streaming:");
     drop(east);

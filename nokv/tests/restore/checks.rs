@@ -184,7 +184,7 @@ async fn the_abort_of_a_placement_that_missed_the_end_of_a_restore_removes_nothi
     let location = format!("file://{}/backups", dir.path().display());
     let node = Node::start(&dir.path().join("data"), &["--backup-location", &location]);
     put(&node, "old/1");
-    let cluster_id = does(&node, "cluster status")["cluster_id"].as_u64().unwrap();
+    let cluster_id = node.until_healthy(&[])["cluster_id"].as_u64().unwrap();
     does(&node, "backup create");
     does(&node, "restore --prefix old/ --as new/");
     put(&node, "new/2");

@@ -76,7 +76,7 @@ fn each_store_uploads_its_share_of_the_log_and_a_restore_downloads_it_once() {
     let scan = |node: &Node, prefix: &str| node.does(&["scan", "--prefix", prefix]).replace(prefix, "a");
     assert_eq!(scan(&nodes[0], "b"), scan(&nodes[0], "a"));
 
-    until("nothing is wrong", || nodes[0].run(&words("cluster status")).0 == 0);
+    nodes[0].until_healthy(&[]);
     let written = write(&nodes[0], "y");
     nodes.pop();
     await_checkpoint(&nodes[0], written);

@@ -145,7 +145,7 @@ async fn a_backup_is_paused_cancelled_or_finished_without_its_command() {
     assert_eq!(until_state(&node, "backup", "done"), job);
     let backup = &does(&node, "backup list")["backups"][0];
     assert_eq!(backup["state"], "complete");
-    until_it_passes(&node, "cluster status");
+    node.until_healthy(&[]);
     until("no hold is left", || does(&node, "gc --before 0s")["safe_point"].as_u64() > backup["id"].as_u64());
 }
 
@@ -186,7 +186,7 @@ async fn a_restore_is_reported_while_it_is_paused_and_finishes_without_its_comma
     assert_eq!(until_state(&node, "restore", "done"), job);
     assert_eq!(node.does(&words("get q1")), "old\n");
     assert_eq!(does(&node, "restore --status")["timestamp"], timestamp);
-    until_it_passes(&node, "cluster status");
+    node.until_healthy(&[]);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn damage_that_a_verification_finds_is_a_problem_and_no_backup_builds_on_it() {
     fails(&node, "backup log status", "is damaged").unwrap();
     let next = does(&node, "backup create --incremental --hold-for 1h");
     assert_eq!(next["kind"], "full");
-    until_it_passes(&node, "cluster status");
+    node.until_healthy(&[]);
 
     // Earlier moments are recent still, but the log will never lead past this file.
     until_logged(&node, put(&node, "k"));
@@ -311,7 +311,7 @@ fn a_full_location_is_reported_at_once_and_backups_can_be_deleted_from_it() {
     let job = until_state(&node, "backup-schedule", "running");
     does(&node, &format!("job resume {job}"));
     until("the backup", || does(&node, "backup list")["backups"][0]["state"] == "complete");
-    until_it_passes(&node, "cluster status");
+    node.until_healthy(&[]);
 
     // A backup that may not be read is not listed as damaged.
     s3.fail(|request| request.contains("/manifest").then_some(403));

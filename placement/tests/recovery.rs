@@ -27,6 +27,13 @@ struct Model {
     stopped: Vec<u64>,
     /// Steps until the command is killed.
     steps_left: Cell<u64>,
+    /// The steps that were under way when it was killed.
+    late: RefCell<Vec<RecoveryStep>>,
+    claims: RefCell<BTreeMap<u64, u64>>,
+    /// As stores of 0.3 do.
+    ignores_claims: bool,
+    /// Another run claims this store right after this one.
+    contested: Option<u64>,
 }
 
 fn region(replica: &ReplicaReport) -> &Region {
@@ -136,6 +143,16 @@ impl Model {
         self.replicas.borrow_mut().insert(key, replica);
     }
 
+    fn claim_of(&self, store: u64) -> u64 {
+        self.claims.borrow().get(&store).copied().unwrap_or_default()
+    }
+
+    /// Returns how many of the late steps were executed.
+    fn deliver_late_steps(&self) -> usize {
+        self.steps_left.set(u64::MAX);
+        self.late.take().into_iter().filter_map(|step| finish(self.execute(step)).ok()).count()
+    }
+
     fn reports(&self, stores: &[u64]) -> Vec<StoreReport> {
         stores.iter().map(|store| finish(self.report(*store)).unwrap()).collect()
     }
@@ -143,6 +160,12 @@ impl Model {
 
 impl Cluster for Model {
     type Error = &'static str;
+
+    async fn claim(&self, store: u64) -> Result<u64, Self::Error> {
+        let claim = self.claim_of(store) + u64::from(!self.ignores_claims);
+        self.claims.borrow_mut().insert(store, claim + u64::from(self.contested == Some(store)));
+        Ok(claim)
+    }
 
     async fn report(&self, store_id: u64) -> Result<StoreReport, Self::Error> {
         let of_store = (store_id, 0)..(store_id + 1, 0);
@@ -154,11 +177,19 @@ impl Cluster for Model {
         let floors = self.floors.borrow();
         let retirements =
             floors.range(of_store).map(|(key, it)| RetirementReport { region_id: key.1, peer_floor: *it });
-        Ok(StoreReport { store_id, peer_floor: 0, replicas: replicas.collect(), retirements: retirements.collect() })
+        let (replicas, retirements) = (replicas.collect(), retirements.collect());
+        Ok(StoreReport { store_id, peer_floor: 0, replicas, retirements, claim: self.claim_of(store_id) })
     }
 
     async fn execute(&self, step: RecoveryStep) -> Result<(), Self::Error> {
-        self.steps_left.set(self.steps_left.get().checked_sub(1).ok_or("killed")?);
+        let Some(left) = self.steps_left.get().checked_sub(1) else {
+            self.late.borrow_mut().push(step);
+            return Err("killed");
+        };
+        self.steps_left.set(left);
+        if ![0, self.claim_of(step.store_id)].contains(&step.claim) {
+            return Err("refused");
+        }
         let (key, mut replicas) = ((step.store_id, step.region_id), self.replicas.borrow_mut());
         let is_active = |it: &ReplicaReport| it.state() == State::Active;
         let has_rival = replicas.iter().any(|(other, it)| other.1 == key.1 && is_active(it));
@@ -236,6 +267,7 @@ fn check(seed: u64) -> Result<(), String> {
     let (before, planned) = (model.replicas.borrow().clone(), plan(&model.reports(&stores), &lost).unwrap());
     let recovery = Recovery { stores, lost, accept_loss: random.bool() };
     let outcome = recover_all(&model, &recovery, &mut random);
+    assert_eq!(model.deliver_late_steps(), 0, "seed {seed}");
     let after = model.replicas.borrow().clone();
     for key in (0..KEYS).map(|key| [key]) {
         let holds = |it: &&ReplicaReport| has_data(it) && region(it).range().contains(&key);
@@ -312,6 +344,27 @@ fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
     let outcome = recover_all(&model, &recovery, &mut Rng::with_seed(1));
     assert_eq!([(2, 1), (2, 2)].map(|key| model.replicas.borrow()[&key].state()), [State::Released; 2]);
     assert_eq!(Vec::from_iter(outcome.recovered.iter().map(|it| (it.region.id, it.store))), [(1, 1)]);
+}
+
+#[test]
+fn a_late_step_creates_no_second_region_after_a_store_has_joined() {
+    let regions = |ignores_claims| {
+        let model = Model { ignores_claims, ..Model::default() };
+        let on = |stores| Recovery { stores, lost: vec![3], accept_loss: true };
+        assert_eq!(finish(recover(&model, &on(vec![2]))), Err(RecoverError::Call("killed")));
+        recover_all(&model, &on(vec![1, 2]), &mut Rng::with_seed(1));
+        model.deliver_late_steps();
+        model.replicas.take().len()
+    };
+    assert_eq!([false, true].map(regions), [1, 2]);
+}
+
+#[test]
+fn a_run_that_has_lost_one_claim_changes_no_store() {
+    let model = Model { contested: Some(2), steps_left: Cell::new(9), ..Model::default() };
+    let recovery = Recovery { stores: vec![1, 2], lost: vec![3], accept_loss: true };
+    assert_eq!(finish(recover(&model, &recovery)), Err(RecoverError::ClaimLost(2)));
+    assert_eq!(model.steps_left.get(), 9);
 }
 
 #[test]

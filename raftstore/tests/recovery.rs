@@ -149,7 +149,11 @@ impl Drop for Running {
 
 impl Running {
     fn step(&self, region_id: u64, action: Action) -> Result<(), RecoveryError> {
-        block_on(self.0.execute_recovery_step(RecoveryStep { store_id: 1, region_id, action: Some(action) }))
+        self.step_of(0, region_id, action)
+    }
+
+    fn step_of(&self, claim: u64, region_id: u64, action: Action) -> Result<(), RecoveryError> {
+        block_on(self.0.execute_recovery_step(RecoveryStep { store_id: 1, region_id, action: Some(action), claim }))
     }
 
     fn retire(&self, id: u64) -> Result<(), RecoveryError> {
@@ -320,6 +324,28 @@ fn a_range_is_trimmed_whichever_write_fails() {
         assert_eq!(disk.keys(), "cg");
     }
     assert!(failures >= 6, "only {failures} rewrites were interrupted");
+}
+
+#[test]
+fn a_step_is_refused_after_another_claim_and_after_a_restart() {
+    let mut disk = Disk::new(vec![(region(1, ("", "m"), 1), vec![put(1, "a")])]);
+    let create = Action::Create(Create { region: Some(alone(9, ("m", ""))), term: LEAP, timestamp: 70 });
+    let steps = [(1, Action::Retire(Retire { peer_floor: 100 })), (9, create)];
+    let check = |store: &Running, claim, in_force| {
+        assert_eq!(steps.clone().map(|(id, action)| is_refused(store.step_of(claim, id, action))), [true; 2]);
+        let report = block_on(store.0.report_replicas()).unwrap();
+        assert_eq!((report.claim, report.replicas.len(), report.retirements.len()), (in_force, 1, 0));
+    };
+    let store = disk.start();
+    (7..=8).for_each(|claim| store.0.claim_for_recovery(claim));
+    check(&store, 7, 8);
+    drop(store);
+    disk.crash();
+    let store = disk.start();
+    check(&store, 8, 0);
+    store.0.claim_for_recovery(9);
+    steps.into_iter().for_each(|(id, action)| store.step_of(9, id, action).unwrap());
+    store.await_serving(&[alone(9, ("m", ""))]);
 }
 
 #[test]

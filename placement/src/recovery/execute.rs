@@ -1,7 +1,7 @@
 //! The loop of a recovery: collect the reports, decide, execute the steps, and again until nothing is left to do.
 //! The command and the simulator both run it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
@@ -27,6 +27,11 @@ pub trait Cluster {
     /// The failure of a call.
     type Error: Display;
 
+    /// Has a store refuse the steps of earlier runs. Returns its new claim, or 0 if it takes none.
+    #[doc(hidden)]
+    async fn claim(&self, _store: u64) -> Result<u64, Self::Error> {
+        Ok(0)
+    }
     /// The replicas of a store.
     async fn report(&self, store: u64) -> Result<StoreReport, Self::Error>;
     /// Has the store that the step names execute it.
@@ -110,6 +115,9 @@ pub enum RecoverError<E: Display> {
          unused --store-id (placement assigns no ids during a recovery), and make a new plan"
     )]
     NoRoom,
+    /// A store no longer executes the steps of this run.
+    #[error("store {0} has restarted, or another recovery has begun")]
+    ClaimLost(u64),
     /// The steps have no effect.
     #[error("the recovery did not finish in {ROUNDS_MAX} rounds")]
     NoProgress,
@@ -123,10 +131,19 @@ type Failure<C> = RecoverError<<C as Cluster>::Error>;
 /// See [`RecoverError`].
 pub async fn recover<C: Cluster>(cluster: &C, recovery: &Recovery) -> Result<Outcome, RecoverError<C::Error>> {
     let (mut stuck, mut created, mut pauses) = (BTreeSet::new(), BTreeSet::new(), 0);
+    // All of them before the first report: of two runs, at most one then finds all its claims in force.
+    let mut claims = BTreeMap::new();
+    for store in &recovery.stores {
+        claims.insert(*store, cluster.claim(*store).await.map_err(RecoverError::Call)?);
+    }
     for _ in 0..ROUNDS_MAX {
         let mut reports = Vec::new();
-        for store in &recovery.stores {
-            reports.push(cluster.report(*store).await.map_err(RecoverError::Call)?);
+        for (&store, &claim) in &claims {
+            let report = cluster.report(store).await.map_err(RecoverError::Call)?;
+            if claim != 0 && report.claim != claim {
+                return Err(RecoverError::ClaimLost(store));
+            }
+            reports.push(report);
         }
         let survey = Survey::new(&reports, &recovery.lost, &std::mem::take(&mut stuck))?;
         let round = Round { cluster, survey: &survey };
@@ -171,7 +188,8 @@ struct Start {
 
 impl<C: Cluster> Round<'_, C> {
     async fn step(&self, store_id: u64, region_id: u64, action: Action) -> Result<(), Failure<C>> {
-        let step = RecoveryStep { store_id, region_id, action: Some(action) };
+        let claim = self.survey.stores.get(&store_id).map_or(0, |report| report.claim);
+        let step = RecoveryStep { store_id, region_id, action: Some(action), claim };
         self.cluster.execute(step.clone()).await.map_err(RecoverError::Call)?;
         self.cluster.progress(&step);
         Ok(())
@@ -239,7 +257,7 @@ impl<C: Cluster> Round<'_, C> {
             let wanted = region_of(range);
             let has_room =
                 |it: &u64| !self.survey.replicas().any(|old| old.store == *it && overlap(old.region, &wanted));
-            // Not by load: a late step of an interrupted run must come to the same store, which refuses the second.
+            // Not by load: a store of 0.3 takes no claim, and refuses a late step only if it has the range already.
             let store = self.survey.stores.keys().copied().find(has_room).ok_or(RecoverError::NoRoom)?;
             let id = self.id().await?;
             let region = Some(self.region(id, range, store, &start).await?);

@@ -25,7 +25,7 @@ pub(super) fn read(engine: &impl Engine, log: &dyn RaftLog) -> Result<StoreRepor
     let replicas = regions_in(&view)?.into_iter().map(of).collect::<Result<_, _>>()?;
     let retirements =
         retirements.iter().map(|(id, it)| RetirementReport { region_id: id.0, peer_floor: it.peer_floor.0 }).collect();
-    Ok(StoreReport { store_id: ident.store.0, peer_floor: ident.peer_floor.0, replicas, retirements })
+    Ok(StoreReport { store_id: ident.store.0, peer_floor: ident.peer_floor.0, replicas, retirements, claim: 0 })
 }
 
 fn replica(

@@ -2,7 +2,7 @@
 //! It names peer ids and not a replica, so that it also bars one that a split or a snapshot would create later.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::{Buf as _, BufMut as _};
 use nokv_engine::{Cf, Cursor as _, ReadView, WriteBatch, raft_keys};
@@ -94,6 +94,8 @@ pub(crate) struct Retirements {
     regions: RwLock<BTreeMap<RegionId, Retirement>>,
     /// Until it is set, messages look nothing up.
     has_any: AtomicBool,
+    /// Names the run of a recovery whose steps are executed. It need not be stored: after a restart, no run's are.
+    pub(super) claim: AtomicU64,
 }
 
 impl Retirements {

@@ -2,6 +2,7 @@
 //! iterations, so that nothing else touches the replica meanwhile.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
 use nokv_engine::{Engine, WriteBatch};
@@ -32,6 +33,13 @@ enum Attempt {
 }
 
 impl<E: Engine> Raftstore<E> {
+    /// Refuses the steps of every other claim from now on. A report waits for each raft loop, so the next one shows
+    /// the steps that were being executed; only a retirement that has begun may reach the disk later.
+    #[doc(hidden)]
+    pub fn claim_for_recovery(&self, claim: u64) {
+        self.delegates().retirements().claim.store(claim, Ordering::SeqCst);
+    }
+
     /// Reports all replicas and tombstones. It reads the end of every log.
     ///
     /// # Errors
@@ -53,7 +61,7 @@ impl<E: Engine> Raftstore<E> {
         for replica in &mut report.replicas {
             replica.is_serving = replica.region.as_ref().is_some_and(|region| serving.contains(&region.id));
         }
-        Ok(report)
+        Ok(StoreReport { claim: self.delegates().retirements().claim.load(Ordering::SeqCst), ..report })
     }
 
     /// Executes a step, and returns when it is on disk. Dropping the future does not cancel it.
@@ -68,7 +76,7 @@ impl<E: Engine> Raftstore<E> {
         loop {
             let (engine, action) = (self.engine().clone(), action.clone());
             let attempt = move |store: &mut Store, now| {
-                let attempt = Step { engine: &engine, store, region, now }.execute(&action)?;
+                let attempt = Step { engine: &engine, store, region, now }.execute(&action, step.claim)?;
                 Ok(Some(attempt).filter(|attempt| !matches!(attempt, Attempt::Later)))
             };
             if matches!(self.in_loop(self.router().slot_of(region), attempt).await?, Attempt::Done) {
@@ -114,14 +122,19 @@ struct Step<'a, E> {
 }
 
 impl<E: Engine> Step<'_, E> {
-    fn execute(&mut self, action: &Action) -> Result<Attempt, RecoveryError> {
+    fn execute(&mut self, action: &Action, claim: u64) -> Result<Attempt, RecoveryError> {
         let context = self.store.context().clone();
+        let retirements = context.delegates.retirements();
+        // A bar that is in force must reach the disk, whoever has claimed the store since.
+        let is_barred = matches!(action, Action::Retire(retire) if retirements.bars(self.region, retire.peer_floor));
+        let is_claimed = claim == 0 || claim == retirements.claim.load(Ordering::SeqCst);
+        require(is_claimed || is_barred, self.region, "the store has restarted, or another recovery has begun")?;
         if let Action::Retire(retire) = action
-            && context.delegates.retirements().get(self.region).is_none_or(|it| !it.bars(retire.peer_floor))
+            && !is_barred
         {
             // First, since a split in another loop looks here after it has created the replica.
             let retirement = Retirement { stage: Stage::Retired, peer_floor: PeerId(retire.peer_floor) };
-            context.delegates.retirements().set(self.region, retirement);
+            retirements.set(self.region, retirement);
         }
         if context.mailboxes.slot_of(self.region) != context.slot {
             return Ok(Attempt::Elsewhere);
@@ -135,7 +148,7 @@ impl<E: Engine> Step<'_, E> {
             return Ok(Attempt::Later);
         }
         match action {
-            Action::Retire(_) => self.record(context.delegates.retirements().get(self.region))?,
+            Action::Retire(_) => self.record(retirements.get(self.region))?,
             Action::ApplyLog(step) => self.apply_log(step, retired)?,
             Action::Rewrite(step) => self.rewrite(step, retired)?,
             Action::Create(step) => self.create(step)?,

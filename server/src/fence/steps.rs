@@ -52,7 +52,10 @@ fn status(error: RecoveryError) -> Status {
 
 #[tonic::async_trait]
 impl<E: Engine> Recovery for RecoveryService<E> {
-    async fn list_replicas(&self, _: Request<ListReplicasRequest>) -> Result<Response<StoreReport>, Status> {
+    async fn list_replicas(&self, request: Request<ListReplicasRequest>) -> Result<Response<StoreReport>, Status> {
+        if let claim @ 1.. = request.get_ref().claim {
+            self.raftstore.claim_for_recovery(claim);
+        }
         self.raftstore.report_replicas().await.map(Response::new).map_err(status)
     }
 
@@ -120,7 +123,7 @@ async fn discard<E: Engine>(raftstore: &Raftstore<E>, link: &PlacementLink, log:
     let regions = placement_regions(link).await?;
     for region in released.iter().filter(|it| may_discard(it, &regions, cluster.max_peer_count as usize)) {
         let action = Some(Action::Discard(Discard {}));
-        let step = RecoveryStep { store_id: raftstore.store_id().0, region_id: region.id, action };
+        let step = RecoveryStep { store_id: raftstore.store_id().0, region_id: region.id, action, claim: 0 };
         raftstore.execute_recovery_step(step).await.map_err(status)?;
         info!(log, "deleted a retired replica"; "region" => region.id);
     }

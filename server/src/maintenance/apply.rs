@@ -13,8 +13,8 @@ use nokv_proto::nokvpb::replication_client::ReplicationClient;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_proto::nokvpb::restore_client::RestoreClient;
 use nokv_proto::nokvpb::{
-    ChangeRecoveryResponse, GetNewestCommitRequest, GetReplicationRequest, Job, RecoveryRange, RecoveryStep,
-    ShowRestoreRequest, StoreReport,
+    ChangeRecoveryResponse, GetNewestCommitRequest, GetReplicationRequest, Job, ListReplicasRequest, RecoveryRange,
+    RecoveryStep, ShowRestoreRequest, StoreReport,
 };
 
 use super::{Cause, Error, PLAN_AGAIN, Running, Situation};
@@ -36,6 +36,14 @@ impl Calls<'_> {
 
 impl Cluster for Calls<'_> {
     type Error = String;
+
+    async fn claim(&self, store: u64) -> Result<u64, String> {
+        let (store, claim) = (self.store(store)?, self.allocate_id().await?);
+        let listed = store.client().list_replicas(ListReplicasRequest { claim }).await;
+        let report = listed.map_err(|status| store.failure(&status).to_string())?;
+        // The report may show the claim of another run already.
+        Ok(if report.get_ref().claim == 0 { 0 } else { claim })
+    }
 
     async fn report(&self, store: u64) -> Result<StoreReport, String> {
         self.store(store)?.replicas().await.map_err(|failure| failure.to_string())

@@ -49,7 +49,7 @@ impl Running {
     }
 
     pub(super) async fn replicas(&self) -> Result<StoreReport, Error> {
-        let listed = self.client().list_replicas(ListReplicasRequest {}).await;
+        let listed = self.client().list_replicas(ListReplicasRequest::default()).await;
         Ok(listed.map_err(|status| self.failure(&status))?.into_inner())
     }
 }

@@ -148,6 +148,15 @@ impl SimCluster {
 impl Cluster for SimCluster {
     type Error = String;
 
+    async fn claim(&self, store: u64) -> Result<u64, String> {
+        let claim = self.world.next_id();
+        let set = |node: Arc<Node>| async move {
+            node.handle.claim_for_recovery(claim);
+            Ok::<_, String>(claim)
+        };
+        call(&self.world, store, set).await
+    }
+
     async fn report(&self, store: u64) -> Result<StoreReport, String> {
         let delay = self.random.lock().millis(1, 20);
         sleep(delay).await;

@@ -76,6 +76,10 @@ struct Served<'a> {
 impl Cluster for Served<'_> {
     type Error = String;
 
+    async fn claim(&self, store: u64) -> Result<u64, String> {
+        self.calls.claim(store).await
+    }
+
     async fn report(&self, store: u64) -> Result<StoreReport, String> {
         self.calls.report(store).await
     }

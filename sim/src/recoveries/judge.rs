@@ -83,7 +83,7 @@ pub(super) async fn replicate(world: &Arc<World>) -> Result<(), String> {
             }
             for region in released.iter().filter(|released| may_discard(released, &regions, REPLICAS)) {
                 let action = Some(Action::Discard(Discard {}));
-                send(world, RecoveryStep { store_id: node.store.0, region_id: region.id, action }).await?;
+                send(world, RecoveryStep { store_id: node.store.0, region_id: region.id, action, claim: 0 }).await?;
             }
         }
         match missing {

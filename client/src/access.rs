@@ -40,8 +40,8 @@ impl Default for Following {
 impl Following {
     /// Whether the wait is over, given placement's latest response. If not, poll again when this returns.
     pub async fn is_over(&self, now: GetAccessResponse) -> bool {
-        let is_behind = |it: &AccessFollower| it.revision < now.revision && it.heard_ms < DISCONNECTED_MS;
-        if !now.followers.iter().any(is_behind) || self.0.elapsed() >= FOLLOWED_MAX {
+        let differs = |it: &AccessFollower| it.revision != now.revision && it.heard_ms < DISCONNECTED_MS;
+        if !now.followers.iter().any(differs) || self.0.elapsed() >= FOLLOWED_MAX {
             return true;
         }
         // Each question is in the audit log.
@@ -135,5 +135,19 @@ impl Client {
             PlacementClient::new(leader.channel()).max_decoding_message_size(ANSWER_BYTES_MAX).get_access(request).await
         });
         answer.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_is_ahead_has_not_confirmed_the_table() {
+        for revision in 4..=6 {
+            let followers = vec![AccessFollower { revision, ..AccessFollower::default() }];
+            let now = GetAccessResponse { revision: 5, followers, ..GetAccessResponse::default() };
+            assert_eq!(Following::default().is_over(now).await, revision == 5);
+        }
     }
 }

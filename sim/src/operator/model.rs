@@ -95,14 +95,20 @@ pub(super) fn token_hash(user: &str) -> String {
     format!("{user:>32}").chars().rev().collect()
 }
 
-/// All that a standby has `copied`, with any of its `own` pairs. One whose name is taken gets another.
-pub(super) fn merges(copied: &Pairs, own: &Pairs) -> Vec<Pairs> {
-    let renamed = |(name, value): (String, String)| {
-        let other =
-            token_hash(&value).bytes().take(8).fold("standby-".to_owned(), |it, byte| format!("{it}{byte:02x}"));
-        (if copied.contains_key(&name) { other } else { name }, value)
-    };
-    subsets(own).map(|kept| kept.into_iter().map(renamed).chain(copied.clone()).collect()).collect()
+/// All that a standby has `copied`, with any of its `own` pairs. One whose name is taken gets another, and keeps it.
+/// So one whose name is in an `earlier` state of another cluster has either.
+pub(super) fn merges(copied: &Pairs, own: &Pairs, earlier: &[Pairs]) -> Vec<Pairs> {
+    let mut merges = vec![copied.clone()];
+    for (name, value) in own {
+        let other = token_hash(value).bytes().take(8).fold("standby-".to_owned(), |it, byte| format!("{it}{byte:02x}"));
+        let is_taken = copied.contains_key(name);
+        let was_taken = earlier.iter().any(|it| it.get(name).is_some_and(|theirs| theirs != value));
+        let names = (!is_taken).then_some(name).into_iter().chain((is_taken || was_taken).then_some(&other));
+        let with = |name: &String, it: &Pairs| [(name.clone(), value.clone())].into_iter().chain(it.clone()).collect();
+        let more: Vec<Pairs> = names.flat_map(|name| merges.iter().map(|it| with(name, it))).collect();
+        merges.extend(more);
+    }
+    merges
 }
 
 /// Whether each key is as in one of `states`: regions that are recovered go back by different amounts.
@@ -125,6 +131,15 @@ mod tests {
         timeline.change(Tenant::Raw, 10..=20, pairs("a1"));
         let expected = [vec![pairs("")], vec![pairs(""), pairs("a1")], vec![pairs("a1")]];
         assert_eq!([9, 15, 21].map(|at| timeline.states(Tenant::Raw, at..=at)), expected);
+    }
+
+    #[test]
+    fn a_token_is_renamed_only_if_its_name_is_or_was_taken() {
+        let names = |(copied, earlier)| {
+            let merges = merges(&pairs(copied), &pairs("k1"), &[pairs(earlier)]);
+            merges.iter().flatten().filter(|it| it.1 == "1").map(|it| &it.0[..1]).collect::<String>()
+        };
+        assert_eq!([("", "a2"), ("", "k1"), ("k2", ""), ("", "k2")].map(names), ["k", "k", "s", "ks"]);
     }
 
     #[test]

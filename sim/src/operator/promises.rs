@@ -89,9 +89,14 @@ impl Story {
                 return own;
             }
             // It was a standby, which keeps tokens and keyspaces of its own.
-            let copied = self.states(&Vec::from_iter(self.timelines.keys().copied()), tenant, between);
+            let others = Vec::from_iter(self.timelines.keys().copied().filter(|id| *id != cluster_id));
+            let copied = self.states(&others, tenant, between);
             match self.states(&[cluster_id], tenant, 0..=at).pop() {
-                Some(kept) if !tenant.is_transactional() => copied.iter().flat_map(|it| merges(it, &kept)).collect(),
+                Some(kept) if !tenant.is_transactional() => {
+                    let earlier =
+                        if tenant == Tenant::Tokens { self.states(&others, tenant, 0..=at) } else { Vec::new() };
+                    copied.iter().flat_map(|it| merges(it, &kept, &earlier)).collect()
+                }
                 _ => copied,
             }
         };

@@ -340,3 +340,10 @@ fn the_restore_that_is_paused_has_keys() {
 fn a_job_that_begins_after_its_caller_has_left_is_settled() {
     passes(41838, scenario("jobs"), 8);
 }
+
+/// The primary returned from disks that lacked a split, and the replicator's feed kept the regions of that split.
+#[test]
+fn a_standby_catches_up_after_old_disks_have_undone_a_split() {
+    passes(82006, scenario("operator"), 20);
+    tested("nokv/tests/replication/positions.rs", "a_feed_finds_its_regions_after_an_old_disk_has_undone_a_split");
+}

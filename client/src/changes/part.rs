@@ -134,7 +134,7 @@ async fn recover(client: &Client, route: &Route, failure: Failure, budget: &mut 
     let verdict = match failure {
         Failure::Region(error) => {
             budget.note(route.describe(&error));
-            client.region_failed(route, *error)
+            client.region_failed(route, *error, budget.elapsed())
         }
         Failure::Rpc(RpcError::Unimplemented(reason)) => {
             let version = client.cluster_version().await;

@@ -69,7 +69,10 @@ impl Client {
                 }
                 Some(error) => {
                     budget.note(route.describe(&error));
-                    Box::pin(self.region_refused(route, *error, nokv_history, budget)).await?
+                    match nokv_history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
+                        true => Box::pin(self.history_refused(route, nokv_history, budget)).await?,
+                        false => self.region_failed(route, *error, budget.elapsed()),
+                    }
                 }
             },
             Err(NoResponse::Failed(error)) => {
@@ -114,38 +117,32 @@ impl Client {
         self.inner.router.rpc_failed(route, error)
     }
 
-    /// Learns from a region error.
-    pub(crate) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
+    /// Learns from the region error of a request or a subscription that has been tried for so long.
+    pub(crate) fn region_failed(&self, route: &Route, error: errorpb::Error, tried_for: Duration) -> Verdict {
         if error.store_not_match.is_some() && !failpoint::is_on(KEEP_WRONG_CONNECTION) {
             self.inner.rpc.reconnect(&route.address);
+        }
+        let is_misrouted =
+            error.region_not_found.is_some() || error.epoch_not_match.is_some() || error.key_not_in_region.is_some();
+        if is_misrouted && self.inner.router.has_placement() && tried_for >= MISROUTED_MAX {
+            self.forget_lost_regions();
         }
         self.inner.router.region_failed(route, error)
     }
 
-    /// Learns from the region error of a request that has named `history`.
-    async fn region_refused(
-        &self,
-        route: &Route,
-        error: errorpb::Error,
-        history: u64,
-        budget: &mut Budget,
-    ) -> Result<Verdict> {
-        if history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
-            return self.history_refused(route, history, budget).await;
-        }
-        let router = &self.inner.router;
-        let is_misrouted =
-            error.region_not_found.is_some() || error.epoch_not_match.is_some() || error.key_not_in_region.is_some();
-        let verdict = self.region_failed(route, error);
-        if is_misrouted && router.has_placement() && budget.elapsed() >= MISROUTED_MAX {
-            // Old disks bring older epochs back, which the cache rejects. A timestamp would tell the history too, but
-            // an incomplete standby has none.
-            let lineage = tokio::time::timeout(MISROUTED_MAX.min(budget.remaining()), Box::pin(self.lineage()));
-            if let Ok(Ok(lineage)) = lineage.await {
-                router.forget_before(&lineage);
+    /// Looks for a new history: old disks bring older epochs back, which the cache rejects. One task asks for all
+    /// requests, because a feed has a subscription for each region, and its consumer may stop polling them.
+    fn forget_lost_regions(&self) {
+        let Ok(turn) = self.inner.router.history_lookup.clone().try_lock_owned() else { return };
+        let client = self.with_deadline(self.inner.options.request_timeout);
+        tokio::spawn(async move {
+            // A timestamp would tell the history too, but an incomplete standby has none.
+            if let Ok(lineage) = client.lineage().await {
+                client.inner.router.forget_before(&lineage);
             }
-        }
-        Ok(verdict)
+            tokio::time::sleep(MISROUTED_MAX).await;
+            drop(turn);
+        });
     }
 
     /// Finds out who is behind after a store has refused `history`. A timestamp moves this client's pin, or ends it.
@@ -280,6 +277,27 @@ impl Client {
                 }),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+
+    #[tokio::test(start_paused = true)]
+    async fn wrong_routes_share_a_lookup_of_the_history_which_ends_by_itself() {
+        let client = Client::connect_to_cluster(Vec::<String>::new(), Options::default());
+        let (region, peer, address) = Default::default();
+        let route = Route { region, peer, address, cluster_id: 0, read_from: ReadFrom::Leader };
+        let error = errorpb::Error { epoch_not_match: Some(Default::default()), ..Default::default() };
+        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
+        for (tried_for, lookups) in [(Duration::ZERO, 0), (MISROUTED_MAX, 1), (MISROUTED_MAX, 1)] {
+            let before = tasks();
+            (0..100).for_each(|_| drop(client.region_failed(&route, error.clone(), tried_for)));
+            assert_eq!(tasks() - before, lookups);
+            drop(client.inner.router.history_lookup.lock().await);
         }
     }
 }

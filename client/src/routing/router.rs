@@ -87,6 +87,8 @@ pub(crate) struct Router {
     recovery_number: AtomicU64,
     /// The history for which `regions` was last emptied, and when.
     emptied: Mutex<Option<(u64, tokio::time::Instant)>>,
+    /// Held by the task that looks the history up for [`Router::forget_before`].
+    pub(super) history_lookup: Arc<tokio::sync::Mutex<()>>,
     /// Counter for reads from replicas in turn.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
@@ -98,6 +100,7 @@ impl Router {
             placement: directory.placement(),
             recovery_number: AtomicU64::new(0),
             emptied: Mutex::default(),
+            history_lookup: Arc::default(),
             directory,
             regions: Mutex::default(),
             health: Mutex::default(),
@@ -280,7 +283,7 @@ impl Router {
     /// Only errors that a store can return before it proposes anything, or that it returns because the entry was
     /// refused when applied, prove that the request did not and will not run. The others may follow a proposal whose
     /// outcome the store could not wait for.
-    pub(crate) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
+    pub(super) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
         self.health.lock().answered(route.peer.store_id);
         let mut regions = self.regions.lock();
         let mut peer_failed = |failure| regions.failed(&route.region, &route.peer, failure);

@@ -62,6 +62,23 @@ async fn a_feed_outlives_a_restart_and_is_told_of_an_old_disk_and_a_salvage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_feed_finds_its_regions_after_an_old_disk_has_undone_a_split() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.client.put("a", "kept").await.unwrap();
+    cluster.copy_disk("node", "copy");
+    cluster.split("m");
+    assert_eq!(cluster.keys().await, ["a"]);
+    // It has both regions in its cache, and sends the store no other request, which would correct that.
+    let client = cluster.client.clone();
+    cluster.restart_from("copy");
+    let mut feed = client.changes(ScanRange::all(), cluster.client.timestamp().await.unwrap());
+    for key in ["c", "x"] {
+        cluster.client.put(key, "new").await.unwrap();
+        assert_eq!(events(&mut feed, &cluster).await, key);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_timestamp_and_an_unresolved_change_from_just_after_a_disk_copy_are_invalidated() {
     let mut cluster = Cluster::start(&[]);
     let mut feed = cluster.client.changes(ScanRange::all(), cluster.client.timestamp().await.unwrap());

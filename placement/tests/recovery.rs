@@ -34,6 +34,7 @@ struct Model {
     ignores_claims: bool,
     /// Another run claims this store right after this one.
     contested: Option<u64>,
+    earlier_recoveries: u64,
 }
 
 fn region(replica: &ReplicaReport) -> &Region {
@@ -213,7 +214,10 @@ impl Cluster for Model {
                 replica.set_state(State::Removed);
                 (rewrite.regions, replica.last_term)
             }
-            (Action::Create(create), None) => (Vec::from_iter(create.region), 0),
+            (Action::Create(create), None) => {
+                self.floors.borrow_mut().insert(key, 0);
+                (Vec::from_iter(create.region), 0)
+            }
             other => panic!("{other:?}"),
         };
         drop(replicas);
@@ -235,6 +239,10 @@ impl Cluster for Model {
 
     async fn placement_regions(&self) -> Result<Vec<Region>, Self::Error> {
         Ok(self.regions.clone())
+    }
+
+    fn recovery_number(&self) -> u64 {
+        self.earlier_recoveries + 1
     }
 
     async fn pause(&self) {}
@@ -287,8 +295,9 @@ fn check(seed: u64) -> Result<(), String> {
         assert_eq!(owners.len(), usize::from(found.is_some()), "seed {seed}: key {key:?}");
         assert_eq!(is_in(&outcome.lost_ranges), found.is_none(), "seed {seed}: key {key:?}");
         assert!(newest.is_some() || is_in(&planned.lost_ranges), "seed {seed}: the plan hides the loss of {key:?}");
-        let is_named = outcome.recovered.iter().any(|it| it.region.range().contains(&key));
-        assert_eq!(is_named, owners.values().any(|owner| owner.is_recovered), "seed {seed}: key {key:?}");
+        let is_empty = outcome.recovered.iter().find(|it| it.region.range().contains(&key)).map(|it| it.is_empty);
+        let is_recovered = owners.values().any(|owner| owner.is_recovered);
+        assert_eq!(is_empty, is_recovered.then_some(newest.is_none()), "seed {seed}: key {key:?}");
     }
     for current in &model.regions {
         let has = |peer: &Peer| before.get(&(peer.store_id, current.id)).is_some_and(|it| region(it) == current);
@@ -365,6 +374,16 @@ fn a_run_that_has_lost_one_claim_changes_no_store() {
     let recovery = Recovery { stores: vec![1, 2], lost: vec![3], accept_loss: true };
     assert_eq!(finish(recover(&model, &recovery)), Err(RecoverError::ClaimLost(2)));
     assert_eq!(model.steps_left.get(), 9);
+}
+
+#[test]
+fn every_run_of_the_recovery_that_created_a_region_reports_it_as_empty() {
+    let (mut model, recovery) = (Model::default(), Recovery { stores: vec![1], lost: vec![2], accept_loss: true });
+    let is_empty = |earlier_recoveries| {
+        model.earlier_recoveries = earlier_recoveries;
+        recover_all(&model, &recovery, &mut Rng::with_seed(1)).recovered[0].is_empty
+    };
+    assert_eq!([0, 0, 1].map(is_empty), [true, true, false]);
 }
 
 #[test]

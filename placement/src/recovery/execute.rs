@@ -89,7 +89,7 @@ pub struct Recovered {
     pub store: u64,
     /// The highest commit timestamp in its range; 0 = none.
     pub newest_commit: u64,
-    /// Whether this run created it without data.
+    /// Whether this recovery created it without data.
     pub is_empty: bool,
 }
 
@@ -130,7 +130,7 @@ type Failure<C> = RecoverError<<C as Cluster>::Error>;
 /// # Errors
 /// See [`RecoverError`].
 pub async fn recover<C: Cluster>(cluster: &C, recovery: &Recovery) -> Result<Outcome, RecoverError<C::Error>> {
-    let (mut stuck, mut created, mut pauses) = (BTreeSet::new(), BTreeSet::new(), 0);
+    let (mut stuck, mut pauses) = (BTreeSet::new(), 0);
     // All of them before the first report: of two runs, at most one then finds all its claims in force.
     let mut claims = BTreeMap::new();
     for store in &recovery.stores {
@@ -159,13 +159,13 @@ pub async fn recover<C: Cluster>(cluster: &C, recovery: &Recovery) -> Result<Out
             Next::ApplyLogs(replicas) => round.apply_logs(replicas).await?,
             Next::Rewrite(kept) => round.rewrite(kept).await?,
             Next::Finish { lost_ranges, .. } if recovery.accept_loss && !lost_ranges.is_empty() => {
-                created.extend(round.create(&lost_ranges).await?);
+                round.create(&lost_ranges).await?;
             }
             Next::Finish { lost_ranges, retired, .. } => {
                 for replica in retired {
                     round.step(replica.store, replica.region.id, Action::Release(Release {})).await?;
                 }
-                return Ok(Outcome { recovered: round.recovered(&created).await?, lost_ranges });
+                return Ok(Outcome { recovered: round.recovered().await?, lost_ranges });
             }
         }
         pauses = 0;
@@ -251,8 +251,8 @@ impl<C: Cluster> Round<'_, C> {
         Ok(())
     }
 
-    async fn create(&self, ranges: &[RecoveryRange]) -> Result<Vec<u64>, Failure<C>> {
-        let (start, mut ids) = (self.start().await?, Vec::new());
+    async fn create(&self, ranges: &[RecoveryRange]) -> Result<(), Failure<C>> {
+        let start = self.start().await?;
         for range in ranges {
             let wanted = region_of(range);
             let has_room =
@@ -263,9 +263,8 @@ impl<C: Cluster> Round<'_, C> {
             let region = Some(self.region(id, range, store, &start).await?);
             self.step(store, id, Action::Create(Create { region, term: start.term, timestamp: start.timestamp }))
                 .await?;
-            ids.push(id);
         }
-        Ok(ids)
+        Ok(())
     }
 
     async fn start(&self) -> Result<Start, Failure<C>> {
@@ -291,7 +290,14 @@ impl<C: Cluster> Round<'_, C> {
         Ok(Region { id, peers, region_epoch, encodes_raw_v2, ..region_of(range) })
     }
 
-    async fn recovered(&self, created: &BTreeSet<u64>) -> Result<Vec<Recovered>, Failure<C>> {
+    /// True if a run of this recovery has created the region: unlike a rewritten one, it had no peers to bar.
+    fn is_created(&self, store: u64, region: &Region) -> bool {
+        let mut retirements = self.survey.stores.get(&store).into_iter().flat_map(|report| &report.retirements);
+        region.epoch().conf_ver > leap_floor(self.cluster.recovery_number())
+            && retirements.any(|it| it.region_id == region.id && it.peer_floor == 0)
+    }
+
+    async fn recovered(&self) -> Result<Vec<Recovered>, Failure<C>> {
         let mut all = Vec::new();
         for Replica { store, region, .. } in self.survey.replicas().filter(|replica| replica.report.is_recovered) {
             let range = RecoveryRange { start_key: region.start_key.clone(), end_key: region.end_key.clone() };
@@ -300,7 +306,7 @@ impl<C: Cluster> Round<'_, C> {
                 region: region.clone(),
                 store,
                 newest_commit,
-                is_empty: created.contains(&region.id),
+                is_empty: self.is_created(store, region),
             });
         }
         all.sort_by(|one, other| one.region.start_key.cmp(&other.region.start_key));

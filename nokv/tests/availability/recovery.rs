@@ -6,9 +6,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nokv_client::{Client, Options, PlacementLeader, PlacementLink, Timestamp};
+use nokv_placement::recovery::{Recovery, recover};
 use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context, UnsafeDestroyRangeRequest};
 use nokv_proto::pdpb::{AllocIdRequest, GetRegionRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
+use nokv_server::maintenance::{Calls, Coordinator};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
@@ -246,6 +248,42 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     let rows = try_run(&cluster, 1, "scan").unwrap().to_string();
     assert!(rows.contains("after") && !rows.contains("before"), "{rows}");
     assert_refused(plan(&cluster, lost), "no region has lost its majority");
+}
+
+#[test]
+fn a_run_that_continues_after_the_recovery_executes_no_step() {
+    let (mut cluster, runtime) = (start(&["--replicas", "1"]), Runtime::new().unwrap());
+    let lost = regions(&cluster)[0]["peers"][0]["store_id"].as_u64().unwrap();
+    cluster.kill(lost as usize);
+    let file = cluster.path("plan.json").display().to_string();
+    let finish = |cluster: &Cluster| {
+        until("a plan", || try_run(cluster, 2, &format!("recover plan --lost {lost} --out {file}")));
+        try_run(cluster, 2, &format!("recover apply {file} --lost-are-off --accept-loss")).unwrap();
+    };
+    let survivor = cluster.node(lost as usize % 3 + 1).proxy.address.clone();
+    let coordinator = Coordinator {
+        link: PlacementLink::new([survivor.clone()]),
+        timeout: Duration::from_secs(60),
+        is_occupied: |_| Box::pin(async { false }),
+        range_text: |range| format!("{range:?}"),
+    };
+    let situation = until("a plan", || runtime.block_on(coordinator.plan(&[lost], &[])).map_err(|it| it.to_string()));
+    let calls = Calls { situation: &situation, on_step: &|step| panic!("{step:?}") };
+    finish(&cluster);
+    put(&cluster, "key", "after");
+
+    // It was suspended after its fence.
+    let recovery = Recovery { stores: situation.plan.surviving_store_ids.clone(), lost: vec![lost], accept_loss: true };
+    let error = runtime.block_on(recover(&calls, &recovery)).unwrap_err().to_string();
+    assert!(error.contains("another run has finished it"), "{error}");
+
+    // It was suspended before its fence, so it pauses placement again.
+    cluster.add(&[&format!("--join={survivor}")]);
+    cluster.until_status("store 4", |it| it["stores"].as_array().unwrap().iter().any(|it| it["store_id"] == 4));
+    let error = runtime.block_on(situation.apply(&calls, true, 7, || {}, std::future::pending())).unwrap_err();
+    assert!(error.to_string().contains("store 4 has joined"), "{error}");
+    finish(&cluster);
+    assert_eq!(get(&cluster, "key"), "after");
 }
 
 #[test]

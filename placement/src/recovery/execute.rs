@@ -116,7 +116,7 @@ pub enum RecoverError<E: Display> {
     )]
     NoRoom,
     /// A store no longer executes the steps of this run.
-    #[error("store {0} has restarted, or another recovery has begun")]
+    #[error("store {0} has restarted, or another run has taken over")]
     ClaimLost(u64),
     /// The steps have no effect.
     #[error("the recovery did not finish in {ROUNDS_MAX} rounds")]

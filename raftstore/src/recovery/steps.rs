@@ -128,7 +128,7 @@ impl<E: Engine> Step<'_, E> {
         // A bar that is in force must reach the disk, whoever has claimed the store since.
         let is_barred = matches!(action, Action::Retire(retire) if retirements.bars(self.region, retire.peer_floor));
         let is_claimed = claim == 0 || claim == retirements.claim.load(Ordering::SeqCst);
-        require(is_claimed || is_barred, self.region, "the store has restarted, or another recovery has begun")?;
+        require(is_claimed || is_barred, self.region, "the store has restarted, or another run has taken over")?;
         if let Action::Retire(retire) = action
             && !is_barred
         {

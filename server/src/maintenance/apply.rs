@@ -32,6 +32,20 @@ impl Calls<'_> {
     fn store(&self, id: u64) -> Result<&Running, String> {
         self.situation.survey.running.get(&id).ok_or_else(|| format!("store {id} is not running"))
     }
+
+    /// Checks that the reports so far miss no replica. A run may have been suspended while another one finished, and
+    /// would take a range that has moved since for lost.
+    async fn check_current(&self) -> Result<(), String> {
+        let now = self.situation.change(Step::Read).await.map_err(|failure| failure.to_string())?;
+        let running = now.record.filter(|record| record.in_progress).and_then(|record| record.fence);
+        if running.is_none_or(|fence| fence.number != self.recovery_number()) {
+            return Err("another run has finished it, or has begun the next recovery".to_owned());
+        }
+        match now.stores.iter().find(|it| self.store(it.store_id).is_err()) {
+            Some(new) => Err(format!("store {} has joined since the plan was made", new.store_id)),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Cluster for Calls<'_> {
@@ -46,7 +60,9 @@ impl Cluster for Calls<'_> {
     }
 
     async fn report(&self, store: u64) -> Result<StoreReport, String> {
-        self.store(store)?.replicas().await.map_err(|failure| failure.to_string())
+        let report = self.store(store)?.replicas().await.map_err(|failure| failure.to_string())?;
+        self.check_current().await?;
+        Ok(report)
     }
 
     async fn execute(&self, step: RecoveryStep) -> Result<(), String> {

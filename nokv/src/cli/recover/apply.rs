@@ -73,7 +73,7 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
     let interrupted = async { format!("interrupted by {}", signal.await) };
     let executed = situation.apply(&calls, args.accept_loss, rand::random(), on_fenced, interrupted).await;
     let outcome = executed.map_err(Failure::from).map_err(|failure| Failure {
-        text: format!("recovery {number} is not finished: {}", nokv_proto::errors::plain(&failure.text)),
+        text: format!("this run did not finish recovery {number}: {}", nokv_proto::errors::plain(&failure.text)),
         exit: Exit::Undetermined,
         advice: failure.advice.or(Some("run the command again".to_owned())),
         reason: None,

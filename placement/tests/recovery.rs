@@ -35,6 +35,7 @@ struct Model {
     /// Another run claims this store right after this one.
     contested: Option<u64>,
     earlier_recoveries: u64,
+    newest_commit: u64,
 }
 
 fn region(replica: &ReplicaReport) -> &Region {
@@ -226,7 +227,7 @@ impl Cluster for Model {
     }
 
     async fn newest_commit(&self, _: u64, _: RecoveryRange) -> Result<u64, Self::Error> {
-        Ok(0)
+        Ok(self.newest_commit)
     }
 
     async fn allocate_id(&self) -> Result<u64, Self::Error> {
@@ -377,13 +378,13 @@ fn a_run_that_has_lost_one_claim_changes_no_store() {
 }
 
 #[test]
-fn every_run_of_the_recovery_that_created_a_region_reports_it_as_empty() {
+fn a_created_region_is_reported_until_a_later_recovery_finds_it_in_use() {
     let (mut model, recovery) = (Model::default(), Recovery { stores: vec![1], lost: vec![2], accept_loss: true });
-    let is_empty = |earlier_recoveries| {
-        model.earlier_recoveries = earlier_recoveries;
+    let is_empty = |case| {
+        (model.earlier_recoveries, model.newest_commit) = case;
         recover_all(&model, &recovery, &mut Rng::with_seed(1)).recovered[0].is_empty
     };
-    assert_eq!([0, 0, 1].map(is_empty), [true, true, false]);
+    assert_eq!([(0, 0), (0, 5), (1, 0), (1, 5)].map(is_empty), [true, true, true, false]);
 }
 
 #[test]

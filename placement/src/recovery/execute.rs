@@ -89,7 +89,7 @@ pub struct Recovered {
     pub store: u64,
     /// The highest commit timestamp in its range; 0 = none.
     pub newest_commit: u64,
-    /// Whether this recovery created it without data.
+    /// Whether it was created without data: by this recovery, or by an earlier one if it still has no commit.
     pub is_empty: bool,
 }
 
@@ -290,11 +290,10 @@ impl<C: Cluster> Round<'_, C> {
         Ok(Region { id, peers, region_epoch, encodes_raw_v2, ..region_of(range) })
     }
 
-    /// True if a run of this recovery has created the region: unlike a rewritten one, it had no peers to bar.
+    /// True if a recovery has created the region: unlike a rewritten one, it had no peers to bar.
     fn is_created(&self, store: u64, region: &Region) -> bool {
         let mut retirements = self.survey.stores.get(&store).into_iter().flat_map(|report| &report.retirements);
-        region.epoch().conf_ver > leap_floor(self.cluster.recovery_number())
-            && retirements.any(|it| it.region_id == region.id && it.peer_floor == 0)
+        retirements.any(|it| it.region_id == region.id && it.peer_floor == 0)
     }
 
     async fn recovered(&self) -> Result<Vec<Recovered>, Failure<C>> {
@@ -302,11 +301,13 @@ impl<C: Cluster> Round<'_, C> {
         for Replica { store, region, .. } in self.survey.replicas().filter(|replica| replica.report.is_recovered) {
             let range = RecoveryRange { start_key: region.start_key.clone(), end_key: region.end_key.clone() };
             let newest_commit = self.cluster.newest_commit(store, range).await.map_err(RecoverError::Call)?;
+            // An earlier recovery has made no report if a further loss has cut it short.
+            let is_news = newest_commit == 0 || region.epoch().conf_ver > leap_floor(self.cluster.recovery_number());
             all.push(Recovered {
                 region: region.clone(),
                 store,
                 newest_commit,
-                is_empty: self.is_created(store, region),
+                is_empty: is_news && self.is_created(store, region),
             });
         }
         all.sort_by(|one, other| one.region.start_key.cmp(&other.region.start_key));

@@ -347,3 +347,9 @@ fn a_standby_catches_up_after_old_disks_have_undone_a_split() {
     passes(82006, scenario("operator"), 20);
     tested("nokv/tests/replication/positions.rs", "a_feed_finds_its_regions_after_an_old_disk_has_undone_a_split");
 }
+
+/// A lost store without replicas was still a member, so the old disk of the other one had to be declared.
+#[test]
+fn an_old_disk_is_declared_without_a_store_that_is_lost() {
+    passes(102289, scenario("operator"), 20);
+}

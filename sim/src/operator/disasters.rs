@@ -84,7 +84,7 @@ impl Story {
     pub(super) async fn declare_rewound(&mut self) -> Fallible {
         let before = histories::generation(&self.addr().state().await?);
         self.forget_deletions();
-        let outcome = self.attempt(false, &|call| Box::pin(histories::declare_rewound(call))).await?;
+        let outcome = self.attempt(false, &|call| Box::pin(histories::declare_rewound(call, &[]))).await?;
         if outcome.is_ok() && histories::generation(&self.addr().state().await?) == before {
             return Err(format!("a declared loss begins a history: {before} goes on").into());
         }

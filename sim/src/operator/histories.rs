@@ -12,7 +12,7 @@ use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
 use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::{
-    BackupSchedule, ChangeRecoveryRequest, CreateBackupRequest, DeleteBackupRequest, Fence, LogBackupTask,
+    BackupSchedule, ChangeRecoveryRequest, CreateBackupRequest, DeleteBackupRequest, Fence, FencedStore, LogBackupTask,
     SetBackupScheduleRequest, StartLogBackupRequest,
 };
 use nokv_replication::two_way::TwoWay;
@@ -81,11 +81,12 @@ pub(super) async fn after_recovery(site: &Site) -> nokv_replication::Result<()> 
     site.mark_again().await
 }
 
-pub(super) async fn declare_rewound(call: Call) -> Outcome {
+pub(super) async fn declare_rewound(call: Call, without: &[u64]) -> Outcome {
     let coordinator = super::disasters::coordinator(&call);
-    Box::pin(coordinator.check_old_disks(&[], false)).await.map_err(|error| Failure::Refused(error.to_string()))?;
+    Box::pin(coordinator.check_old_disks(without, false)).await.map_err(|error| Failure::Refused(error.to_string()))?;
     let sent = call.addr.operator.call("recover rewound".to_owned(), async |it| {
-        let fence = Some(Fence { cluster_id: it.cluster_id, ..Fence::default() });
+        let lost = without.iter().map(|&store_id| FencedStore { store_id, ..FencedStore::default() }).collect();
+        let fence = Some(Fence { cluster_id: it.cluster_id, lost, ..Fence::default() });
         let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, rewound: true, ..Default::default() };
         RecoveryFenceClient::new(it.channel()).change_recovery(request).await
     });

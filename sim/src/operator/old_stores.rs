@@ -6,6 +6,7 @@ use std::time::Duration;
 use nokv_client::Timestamp;
 use nokv_proto::nokvpb::ReplicationRecord;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_server::fence::remaining_stores;
 use nokv_transport::StoreId;
 use tokio::time::{Instant, sleep};
 
@@ -38,6 +39,8 @@ impl Story {
             return Ok(());
         }
         let stores = Vec::from_iter(self.addr().world.slots().iter().map(|slot| slot.store));
+        let absent = self.absent_stores(&stores).await?;
+        let is_alone = stores.len() + absent.len() == 1;
         let is_following = (record.role(), record.phase()) == (Role::Standby, Phase::Streaming);
         let stays_closed = (record.fenced || is_following) && self.has_closed_regions();
         self.begin_update().await?;
@@ -58,14 +61,14 @@ impl Story {
                 self.timeline(index).change(tenant, at..=until, pairs);
             }
         }
-        if !is_standby && stores.len() == 1 && self.random.chance(500) {
+        if !is_standby && is_alone && self.random.chance(500) {
             self.commit_update().await?;
         }
         if silence > STORE_WAITS && !(is_closed && is_standby == self.addr().is_standby) {
             sleep(silence + REGISTERS_WITHIN).await;
         }
         self.expect_closed_until(&record, noticed).await?;
-        if stays_closed && stores.len() == 1 {
+        if stays_closed && is_alone {
             let is_marked = async || if self.has_closed_regions() { Ok(()) } else { Err(format!("{record:?}")) };
             eventually("an accepted disk gets the marks that it has lost", is_marked).await?;
         }
@@ -73,9 +76,8 @@ impl Story {
         if precedes_promotion && is_closed && self.addr().client.get("closed").await.is_ok() {
             return Err(format!("disks from before a promotion are not read: {record:?}").into());
         }
-        if stores.len() > 1 || precedes_promotion || self.choice.chance(300) {
-            let declare = async || histories::declare_rewound(self.call(false)).await.map_err(|it| format!("{it:?}"));
-            eventually("old disks can be declared", declare).await?;
+        if !is_alone || precedes_promotion || self.choice.chance(300) {
+            self.declare_without(&absent).await?;
             self.expect_closed_until(&record, Instant::now() + RECEIPT_WITHIN).await?;
         }
         for tenant in self.tenants.clone().into_iter().filter(|_| is_open(&record)) {
@@ -90,6 +92,19 @@ impl Story {
             self.record_remains(tenant, at, &states).await?;
         }
         self.count(Ending::Done);
+        Ok(())
+    }
+
+    /// The members beside `stores`. A lost store stays one if it left nothing to recover.
+    async fn absent_stores(&self, stores: &[StoreId]) -> Fallible<Vec<u64>> {
+        let members = remaining_stores(&self.addr().state().await?).into_iter().map(|it| it.store_id);
+        Ok(members.filter(|id| !stores.contains(&StoreId(*id))).collect())
+    }
+
+    async fn declare_without(&self, absent: &[u64]) -> Fallible {
+        let declare =
+            async || histories::declare_rewound(self.call(false), absent).await.map_err(|it| format!("{it:?}"));
+        eventually("old disks can be declared", declare).await?;
         Ok(())
     }
 

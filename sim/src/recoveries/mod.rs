@@ -163,7 +163,7 @@ async fn recover_all(cluster: &SimCluster, lost: &[u64], random: &mut Random) ->
                 Ok(outcome) if outcome.lost_ranges.is_empty() => return Ok(outcome),
                 Ok(_) if recovery.accept_loss => return Err("an accepted loss leaves no range without a region".into()),
                 Ok(_) => recovery.accept_loss = true,
-                Err(RecoverError::Call(error)) => {
+                Err(error @ (RecoverError::Call(_) | RecoverError::ClaimLost(_))) => {
                     world.note(format_args!("the recovery is interrupted: {error}"));
                     cluster.count(|seen| seen.interruptions += 1);
                     sleep(random.millis(10, 1_000)).await;

@@ -83,6 +83,7 @@ names! {
     READ_REPLICA_AS_IT_IS = "read from a replica as it is",
     READ_RESOLVED_BEFORE_APPLY = "read at a resolved timestamp before it is applied",
     READ_THROUGH_LOCKS = "read through locks",
+    RECOVER_APPLIES_DOUBTFUL = "recovery: apply a split or merge that may not be committed",
     RECOVER_BY_INDEX_ONLY = "recovery: choose the survivor by index only",
     RECOVER_RAISES_EPOCH_FIRST = "recovery: raise the epoch before the log is applied",
     RECOVER_WITHOUT_RETIRING = "recovery: do not retire the other replicas",

@@ -11,7 +11,7 @@ use nokv_placement::recovery::{Cluster, Outcome, PlanError, RecoverError, Recove
 use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
 use nokv_proto::nokvpb::recovery_step::Action;
 use nokv_proto::nokvpb::replica_report::State;
-use nokv_proto::nokvpb::{RecoveryRange, RecoveryStep, ReplicaReport, RetirementReport, StoreReport};
+use nokv_proto::nokvpb::{PendingMerge, RecoveryRange, RecoveryStep, ReplicaReport, RetirementReport, StoreReport};
 use nokv_raftstore::{RegionExt as _, StoreId};
 
 const STORES: u64 = 5;
@@ -333,17 +333,40 @@ fn every_key_ends_up_in_one_region_with_its_newest_data() {
     (0..1_000).try_for_each(check).unwrap();
 }
 
-#[test]
-fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
-    let mut model = Model::default();
-    let part = |id, start: &'static str, end: &'static str, version| Region {
+fn part(id: u64, start: &'static str, end: &'static str, version: u64) -> Region {
+    Region {
         id,
         start_key: start.into(),
         end_key: end.into(),
         region_epoch: Some(RegionEpoch { version, conf_ver: 1 }),
         peers: (1..=3).map(|store_id| Peer { id: id * 10 + store_id, store_id, ..Peer::default() }).collect(),
         ..Region::default()
+    }
+}
+
+#[test]
+fn a_merge_is_applied_even_if_another_replica_has_the_better_log() {
+    let applied = |ignores_claims| {
+        let mut regions = vec![part(1, "", "m", 1), part(2, "m", "", 1)];
+        regions.iter_mut().for_each(|it| it.peers.push(Peer { id: it.id, store_id: 4, ..Peer::default() }));
+        let mut model = Model { regions, ids: Cell::new(100), ignores_claims, ..Model::default() };
+        (0..2).for_each(|at| model.publish(at, 6));
+        model.stopped = vec![2];
+        model.publish(0, 7);
+        model.replicas.get_mut().retain(|(store, _), _| *store < 3);
+        let carrier = model.replicas.get_mut().get_mut(&(2, 1)).unwrap();
+        carrier.last_index = 9;
+        carrier.pending_merges.push(PendingMerge { source_id: 2, source_version: 2, prepare_index: 8 });
+        let recovery = Recovery { stores: vec![1, 2], lost: vec![3, 4], accept_loss: false };
+        recover_all(&model, &recovery, &mut Rng::with_seed(1));
+        model.replicas.take()[&(2, 1)].applied_index
     };
+    assert_eq!([false, true].map(applied), [9, 6]);
+}
+
+#[test]
+fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
+    let mut model = Model::default();
     (model.regions, model.ids) = (vec![part(1, "", "m", 1), part(2, "m", "", 1)], Cell::new(100));
     (0..2).for_each(|at| model.publish(at, 6));
     (model.regions, model.stopped) = (vec![part(1, "", "", 2)], vec![2]);

@@ -104,14 +104,16 @@ impl Disk {
         let disk = Disk { data: MemoryEngine::new(), log: MemoryEngine::new() };
         let (regions, logs): (Vec<_>, Vec<_>) = regions.into_iter().unzip();
         bootstrap(&disk.data, disk.raft_log().as_ref(), StoreId(1), &regions).unwrap();
-        for (group, entries) in regions.iter().map(|region| region.id).zip(logs) {
-            let encode = |it: &Entry| LogEntry { index: it.index, encoded: it.write_to_bytes().unwrap().into() };
-            let entries = numbered(entries).iter().map(encode).collect();
-            let state = encode_hard_state(&HardState { term: 6, commit: 5, ..HardState::default() });
-            let ops = vec![LogOp::Append { group, entries, stale_last: 0 }, LogOp::State { group, state }];
-            disk.raft_log().write(&LogBatch { ops, ..LogBatch::default() }, true).unwrap();
-        }
+        regions.iter().zip(logs).for_each(|(region, entries)| disk.append(region.id, entries));
         disk
+    }
+
+    fn append(&self, group: u64, entries: Vec<Entry>) {
+        let encode = |it: &Entry| LogEntry { index: it.index, encoded: it.write_to_bytes().unwrap().into() };
+        let entries = numbered(entries).iter().map(encode).collect();
+        let state = encode_hard_state(&HardState { term: 6, commit: 5, ..HardState::default() });
+        let ops = vec![LogOp::Append { group, entries, stale_last: 0 }, LogOp::State { group, state }];
+        self.raft_log().write(&LogBatch { ops, ..LogBatch::default() }, true).unwrap();
     }
 
     fn raft_log(&self) -> Arc<dyn RaftLog> {
@@ -246,14 +248,15 @@ fn only_the_marks_of_the_unfinished_restore_stay() {
 fn merge() -> Disk {
     let (target, source) = (region(1, ("", "m"), 1), region(2, ("m", ""), 1));
     let log = numbered(vec![put(1, "n"), put(1, "o"), data(entry::prepare_merge(epoch(1, 1), 7, &target))]);
-    let carried = Source { region: region(2, ("m", ""), 2), commit: 8, before_term: 6, entries: log[1..].into() };
+    let entries = log.into_iter().skip(1).map(|entry| Entry { term: 7, ..entry }).collect();
+    let carried = Source { region: region(2, ("m", ""), 2), commit: 8, before_term: 6, entries };
     let takes = vec![put(1, "a"), data(entry::commit_merge(epoch(1, 1), &carried)), put(3, "p")];
     Disk::new(vec![(target, takes), (source, vec![put(1, "n"), put(1, "z")])])
 }
 
 #[test]
 fn a_merge_takes_its_source_unless_it_was_rolled_back() {
-    for (rolled_back_source_ids, keys, state) in [(vec![], "anop", State::Merged), (vec![2], "a", State::Retired)] {
+    for (rolled_back_source_ids, keys, state) in [(vec![], "anop", State::Merged), (vec![2], "ano", State::Retired)] {
         let mut disk = merge();
         let store = disk.start();
         (1..=2).for_each(|id| store.retire(id).unwrap());
@@ -268,6 +271,73 @@ fn a_merge_takes_its_source_unless_it_was_rolled_back() {
         let store = disk.start();
         store.await_serving(&recovered);
         assert_eq!((disk.keys().as_str(), store.replica(2).state()), (keys, state));
+    }
+}
+
+fn split(conf_ver: u64) -> Entry {
+    data(entry::split(epoch(1, conf_ver), &[region(1, ("", "g"), 2), region(3, ("g", "m"), 2)]))
+}
+
+#[test]
+fn a_version_rises_only_if_a_later_entry_has_it() {
+    let prepare = |start| data(entry::prepare_merge(epoch(1, 1), 6, &region(2, (start, ""), 1)));
+    let cases = [
+        (vec![split(1), put(1, "b")], 1, "a"),
+        (vec![prepare("m"), put(1, "b")], 1, "a"),
+        (vec![split(1), put(1, "b"), put(2, "c")], 2, "ac"),
+        (vec![prepare("m"), put(1, "b"), data(entry::rollback_merge(7)), put(3, "c")], 3, "ac"),
+        // These two are refused, so the writes behind them count.
+        (vec![split(0), put(1, "b")], 1, "ab"),
+        (vec![prepare("x"), put(1, "b")], 1, "ab"),
+    ];
+    for (case, (tail, version, keys)) in cases.into_iter().enumerate() {
+        let mut disk = Disk::new(vec![(region(1, ("", "m"), 1), [vec![put(1, "a")], tail].concat())]);
+        let store = disk.start();
+        store.retire(1).and_then(|()| store.apply_log(1)).unwrap();
+        let ReplicaReport { region, applied_index, last_index, .. } = store.replica(1);
+        assert_eq!((region.unwrap().epoch().version, applied_index), (version, last_index), "case {case}");
+        let recovered = [alone(1, ("", "g"))];
+        store.rewrite(1, epoch(version, 1), &recovered).unwrap();
+        drop(store);
+        disk.crash();
+        disk.start().await_serving(&recovered);
+        assert_eq!(disk.keys(), keys, "case {case}");
+    }
+}
+
+#[test]
+fn a_split_is_applied_if_a_new_region_has_a_log() {
+    let disk = Disk::new(vec![(region(1, ("", "m"), 1), vec![split(1)])]);
+    disk.append(3, vec![put(2, "h")]);
+    let store = disk.start();
+    store.retire(1).unwrap();
+    [1, 3].into_iter().try_for_each(|id| store.apply_log(id)).unwrap();
+    assert_eq!(disk.keys(), "h");
+}
+
+#[test]
+fn a_merge_that_is_in_doubt_or_refused_only_freezes_its_source() {
+    let (target, source) = (region(1, ("", "m"), 1), region(2, ("m", ""), 1));
+    let log = numbered(vec![put(1, "n"), put(1, "o"), data(entry::prepare_merge(epoch(1, 1), 7, &target))]);
+    let entries = log.into_iter().skip(1).map(|entry| Entry { term: 7, ..entry }).collect();
+    let carried = Source { region: region(2, ("m", ""), 2), commit: 8, before_term: 6, entries };
+    let takes = |conf_ver| data(entry::commit_merge(epoch(1, conf_ver), &carried));
+    for (overruled, takes) in [(0, vec![takes(1), put(1, "b")]), (1, vec![split(1), takes(1)]), (4, vec![takes(0)])] {
+        let own = [vec![put(1, "n")], vec![put(1, "z"); overruled]].concat();
+        let mut disk = Disk::new(vec![(target.clone(), takes), (source.clone(), own)]);
+        let (store, recovered) = (disk.start(), [alone(1, ("", "m")), alone(2, ("m", ""))]);
+        (1..=2).for_each(|id| store.retire(id).unwrap());
+        assert_eq!(store.replica(1).applied_index, 5);
+        assert!(is_refused(store.rewrite(1, epoch(1, 1), &recovered[..1])), "only its log has the source's entries");
+        (0..2).for_each(|_| store.apply_log(1).unwrap());
+        store.rewrite(1, epoch(1, 1), &recovered[..1]).unwrap();
+        drop(store);
+        disk.crash();
+        let store = disk.start();
+        assert_eq!((store.replica(2).last_term, store.replica(2).last_index), (7, 8));
+        store.rewrite(2, epoch(2, 1), &recovered[1..]).unwrap();
+        store.await_serving(&recovered);
+        assert_eq!(disk.keys(), "no");
     }
 }
 
@@ -304,7 +374,7 @@ fn what_is_known_to_be_committed_is_applied_before_a_replica_retires() {
 fn a_range_is_trimmed_whichever_write_fails() {
     let mut failures = 0;
     for (first_id, on_log, write) in (0..20).map(|case| ([1, 7][case % 2], case / 2 % 2 == 1, case as u64 / 4 + 1)) {
-        let mut disk = Disk::new(vec![(region(1, ("", ""), 1), vec![put(1, "acegiz")])]);
+        let mut disk = Disk::new(vec![(region(1, ("", ""), 1), vec![put(1, "acegiz"), split(1)])]);
         let recovered = [alone(first_id, ("b", "d")), alone(8, ("f", "h"))];
         let store = disk.start();
         store.retire(1).and_then(|()| store.apply_log(1)).unwrap();
@@ -316,6 +386,7 @@ fn a_range_is_trimmed_whichever_write_fails() {
         let store = disk.start();
         let is_done = !store.0.regions().is_empty();
         assert_eq!(disk.keys(), if is_done { "cg" } else { "acegiz" });
+        assert!(is_done || store.replica(1).last_index == 7, "the split in doubt still counts for the best log");
         store.rewrite(1, epoch(1, 1), &recovered).unwrap();
         let create = |region| Action::Create(Create { region: Some(region), term: LEAP, timestamp: 70 });
         assert!(is_refused(store.step(9, create(alone(9, ("g", ""))))), "it overlaps region 8");

@@ -73,14 +73,20 @@ fn regions_are_recovered_for_many_seeds() {
 }
 
 #[cfg(feature = "failpoints")]
-in_parts!(planted_bugs_are_found: a b c);
+in_parts!(planted_bugs_are_found: a b c d);
 #[cfg(feature = "failpoints")]
 fn planted_bugs_are_found(part: Part) {
-    use nokv_engine::failpoint::{self, RECOVER_BY_INDEX_ONLY, RECOVER_RAISES_EPOCH_FIRST, RECOVER_WITHOUT_RETIRING};
+    use nokv_engine::failpoint::{
+        self, RECOVER_APPLIES_DOUBTFUL, RECOVER_BY_INDEX_ONLY, RECOVER_RAISES_EPOCH_FIRST, RECOVER_WITHOUT_RETIRING,
+    };
 
     let lost = "nothing is lost that a surviving log held";
-    let bugs =
-        [(RECOVER_RAISES_EPOCH_FIRST, lost), (RECOVER_BY_INDEX_ONLY, lost), (RECOVER_WITHOUT_RETIRING, "one survivor")];
+    let bugs = [
+        (RECOVER_RAISES_EPOCH_FIRST, lost),
+        (RECOVER_BY_INDEX_ONLY, lost),
+        (RECOVER_WITHOUT_RETIRING, "one survivor"),
+        (RECOVER_APPLIES_DOUBTFUL, lost),
+    ];
     for (bug, rule) in part.of(bugs) {
         failpoint::set(Some(bug));
         // Two replicas of a region survive most often where it has five.

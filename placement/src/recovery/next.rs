@@ -86,7 +86,7 @@ impl<'a> Survey<'a> {
         if !leaderless.is_empty() {
             return Next::AwaitLeaders(leaderless);
         }
-        let unapplied = to_apply(&claims);
+        let unapplied = to_apply(&claims, self.carriers(&claims));
         if !unapplied.is_empty() {
             return Next::ApplyLogs(unapplied);
         }
@@ -116,6 +116,22 @@ impl<'a> Survey<'a> {
             retire.retain(|(store, id)| survivors.get(id).is_some_and(|survivor| survivor.store == *store));
         }
         retire
+    }
+
+    /// The retired replicas whose logs have a merge from or into a claim. It carries entries of the source that may be
+    /// in no other log. A store of 0.3, which no run has claimed, would apply an overruled merge too.
+    fn carriers(&self, claims: &[Replica<'a>]) -> Vec<Replica<'a>> {
+        let ids: BTreeSet<_> = claims.iter().map(|it| it.region.id).collect();
+        let carries = |it: &Replica<'_>| {
+            it.is(State::Retired)
+                && self.stores.get(&it.store).is_some_and(|store| store.claim != 0)
+                && it
+                    .report
+                    .pending_merges
+                    .iter()
+                    .any(|merge| ids.contains(&merge.source_id) || ids.contains(&it.region.id))
+        };
+        self.replicas().filter(carries).collect()
     }
 
     fn finish(&self, lost_ranges: Vec<RecoveryRange>) -> Next<'a> {
@@ -152,10 +168,13 @@ fn survivors<'a>(replicas: impl Iterator<Item = Replica<'a>>) -> BTreeMap<u64, R
     replicas.into_iter().map(|replica| (replica.region.id, replica)).collect()
 }
 
-/// The survivors whose logs are applied next. A merge needs its source untouched, and a split may create that source:
-/// so first those without a merge, then targets, then sources.
-fn to_apply<'a>(claims: &[Replica<'a>]) -> Vec<Replica<'a>> {
-    let mut due: Vec<_> = survivors(claims.iter().copied()).into_values().filter(|it| !it.is_applied()).collect();
+/// The survivors and `carriers` whose logs are applied next. A merge needs its source untouched, and a split may create
+/// that source: so first those without a merge, then targets, then sources.
+fn to_apply<'a>(claims: &[Replica<'a>], carriers: Vec<Replica<'a>>) -> Vec<Replica<'a>> {
+    let all = survivors(claims.iter().copied()).into_values().chain(carriers);
+    let mut due: Vec<_> = all.filter(|it| !it.is_applied()).collect();
+    due.sort_by_key(|it| (it.region.id, it.store));
+    due.dedup_by_key(|it| (it.region.id, it.store));
     let sources: BTreeSet<_> = due.iter().flat_map(|it| &it.report.pending_merges).map(|it| it.source_id).collect();
     let turn = |it: &Replica<'_>| (sources.contains(&it.region.id), !it.report.pending_merges.is_empty());
     let first = due.iter().map(turn).min();

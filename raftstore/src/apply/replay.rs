@@ -1,4 +1,5 @@
 //! Applies the rest of a retired replica's log as if it were committed, by the same code as any entry, into one batch.
+//! It stops before a split or merge that is in doubt (`recovery/doubt.rs`).
 //!
 //! It differs in two ways. The replica's own removal is not executed: it stays a learner. And a merge does not wait
 //! for its source, but brings the source's retired replica up to the entry that froze it.
@@ -14,6 +15,7 @@ use raft::eraftpb::Entry;
 use super::{Applier, Change, Replica, removing_record};
 use crate::merge::{Source, Successor};
 use crate::records::{ApplyRecord, Liveness, RegionRecord};
+use crate::recovery::doubt::Reached;
 use crate::recovery::{LEAP, unapplied};
 use crate::{RegionExt as _, SafePoint, StoreError};
 
@@ -39,11 +41,12 @@ struct Replay<'a, V> {
     done: Replayed,
 }
 
-/// Applies the unapplied entries of `region`. Nothing is written.
+/// Applies the unapplied entries of `region`, or exactly those up to the index `committed`. Nothing is written.
 pub(crate) fn replay(
     (view, log): (&impl ReadView, &dyn RaftLog),
     (store, safe_point): (StoreId, SafePoint),
     region: RegionId,
+    committed: Option<u64>,
     may_take: MayTake<'_>,
 ) -> Result<Replayed, StoreError> {
     let mut replay =
@@ -54,7 +57,13 @@ pub(crate) fn replay(
         let epoch = RegionEpoch { version: replica.region.epoch().version + LEAP, ..replica.region.epoch() };
         Arc::make_mut(&mut replica.region).region_epoch = Some(epoch);
     }
-    replay.run(&mut replica, &entries)?;
+    let reached = Reached::by(&entries, log)?;
+    for entry in &entries {
+        if committed.map_or_else(|| reached.doubts(&replica.region, entry), |last| entry.index > last) {
+            break;
+        }
+        replay.apply(&mut replica, entry)?;
+    }
     let Replay { mut applier, mut done, .. } = replay;
     applier.replicas.insert(region, replica);
     for (id, replica) in applier.replicas {
@@ -87,38 +96,36 @@ impl<V: ReadView> Replay<'_, V> {
         Ok(self.applier.replicas.remove(&id))
     }
 
-    fn run(&mut self, replica: &mut Replica, entries: &[Entry]) -> Result<(), StoreError> {
+    fn apply(&mut self, replica: &mut Replica, entry: &Entry) -> Result<(), StoreError> {
         let store = self.applier.store;
         let mut learner = Peer { id: replica.me.0, store_id: store.0, ..Peer::default() };
         learner.set_role(PeerRole::Learner);
-        for entry in entries {
-            if let Some(source) = replica.awaits(entry, None)
-                && !self.freeze(&source)?
-            {
-                (replica.record.applied_index, replica.record.applied_term) = (entry.index, entry.term);
-                continue;
-            }
-            let mut changes = Vec::new();
-            replica.apply(entry, &self.applier.safe_point, &mut self.done.batch, &mut changes)?;
-            if replica.region.peer(replica.me).is_none() {
-                replica.region = Arc::new(removing_record(&replica.region, Some(learner)).region);
-                replica.removed = false;
-            }
-            for change in changes {
-                match change {
-                    Change::Split(regions) => {
-                        for region in regions.iter().skip(1) {
-                            let missing = region.peer_on(store).is_none().then_some(learner);
-                            let region = removing_record(region, missing).region;
-                            self.applier.insert(Arc::new(region), ApplyRecord::initial());
-                        }
+        if let Some(source) = replica.awaits(entry, None)
+            && !self.freeze(&source)?
+        {
+            (replica.record.applied_index, replica.record.applied_term) = (entry.index, entry.term);
+            return Ok(());
+        }
+        let mut changes = Vec::new();
+        replica.apply(entry, &self.applier.safe_point, &mut self.done.batch, &mut changes)?;
+        if replica.region.peer(replica.me).is_none() {
+            replica.region = Arc::new(removing_record(&replica.region, Some(learner)).region);
+            replica.removed = false;
+        }
+        for change in changes {
+            match change {
+                Change::Split(regions) => {
+                    for region in regions.iter().skip(1) {
+                        let missing = region.peer_on(store).is_none().then_some(learner);
+                        let region = removing_record(region, missing).region;
+                        self.applier.insert(Arc::new(region), ApplyRecord::initial());
                     }
-                    Change::Merged { source, region } => {
-                        let successor = Successor { region: region.region_id(), version: region.epoch().version };
-                        self.done.merged.push((source.region_id(), successor));
-                    }
-                    _ => {}
                 }
+                Change::Merged { source, region } => {
+                    let successor = Successor { region: region.region_id(), version: region.epoch().version };
+                    self.done.merged.push((source.region_id(), successor));
+                }
+                _ => {}
             }
         }
         Ok(())
@@ -149,7 +156,7 @@ impl<V: ReadView> Replay<'_, V> {
             return Ok(false);
         }
         entries.extend(source.entries.iter().filter(|entry| entry.index > applied).cloned());
-        self.run(replica, &entries)?;
+        entries.iter().try_for_each(|entry| self.apply(replica, entry))?;
         Ok(true)
     }
 }

@@ -10,12 +10,14 @@
 //! | --- | --- |
 //! | `retirement.rs` | the record that bars a region's old peers, and the table of these records |
 //! | `report.rs` | the report of all replicas, read from the disk |
+//! | `doubt.rs` | the splits and merges at the end of a log that are not applied |
 //! | `rewrite.rs` | writes regions that have one member; `apply/replay.rs` applies the rest of a log |
 //! | `steps.rs` | the steps on a running store; `store/recovery.rs` is the raft loop's part |
 //! | `stopped.rs` | the same on a stopped store |
 //!
-//! Every step may be repeated, and takes effect with one synced write.
+//! Every step may be repeated, and changes a replica's data and records with one synced write.
 
+pub(crate) mod doubt;
 mod report;
 mod retirement;
 mod rewrite;

@@ -8,6 +8,7 @@ use nokv_transport::{RegionId, StoreId};
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
+use super::doubt::is_settled;
 use super::{Retirement, Stage};
 use crate::bootstrap::regions_in;
 use crate::entry::Payload;
@@ -37,7 +38,7 @@ fn replica(
 ) -> Result<ReplicaReport, StoreError> {
     let (id, peer_id) = (region.region_id(), region.peer_on(store).map_or(0, |peer| peer.id));
     let is_recovered = region.peers.len() == 1 && retirement.is_some_and(|it| it.stage == Stage::Survivor);
-    let mut report = ReplicaReport { region: Some(region), peer_id, ..ReplicaReport::default() };
+    let mut report = ReplicaReport { region: Some(region.clone()), peer_id, ..ReplicaReport::default() };
     let apply = match &liveness {
         Liveness::Tombstone | Liveness::Removing => {
             return Ok(ReplicaReport { state: State::Removed.into(), ..report });
@@ -56,6 +57,11 @@ fn replica(
             report.set_state(if retirement.stage == Stage::Released { State::Released } else { State::Retired });
             let tail = unapplied(log, id, &apply)?;
             note_merges(&tail, &mut report);
+            if let Some(last) = tail.last()
+                && is_settled((view, log), store, &region, &tail)?
+            {
+                report.applied_index = last.index;
+            }
             tail
         }
         None => {

@@ -7,8 +7,7 @@ use nokv_proto::nokvpb::RestoreJob;
 use nokv_transport::{RegionId, StoreId};
 use raft::eraftpb::HardState;
 
-use super::report::last_index;
-use super::{RecoveryError, require};
+use super::{RecoveryError, require, unapplied};
 use crate::marks::{MarksRecord, RegionMarks, StandbyMark, intersection};
 use crate::records::{ApplyRecord, Liveness, RegionRecord, delete_applied, encode_hard_state};
 use crate::{RegionExt as _, StoreError};
@@ -58,6 +57,8 @@ impl Rewrite<'_> {
             let id = old.region_id();
             let apply = ApplyRecord::load(&view, id)?;
             stored = MarksRecord::load(&view, id)?;
+            // Entries in doubt are dropped, but still count if a crash makes the next run compare the logs again.
+            let apply = unapplied(log, id, &apply)?.last().map_or(apply, |last| ApplyRecord::at(last.index, last.term));
             // Without a log, new replicas must start from a snapshot.
             ApplyRecord::at(apply.applied_index, apply.applied_term).put(id, &mut logs.data);
             let (first, last) = log.bounds(id.0)?.unwrap_or_default();
@@ -105,11 +106,6 @@ impl Rewrite<'_> {
         }
         if *start == old.end_key { Ok(()) } else { delete(KeyRange::new(start, &old.end_key), view, batch) }
     }
-}
-
-/// True if the replica has applied all of its log.
-pub(super) fn is_applied(view: &impl ReadView, log: &dyn RaftLog, region: RegionId) -> Result<bool, StoreError> {
-    Ok(ApplyRecord::load(view, region)?.applied_index >= last_index(log, region)?)
 }
 
 /// A start takes the commit index from the applied index.

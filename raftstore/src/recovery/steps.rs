@@ -5,18 +5,20 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
-use nokv_engine::{Engine, WriteBatch};
+use nokv_engine::{Engine, LogBatch, WriteBatch};
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::recovery_step::{self, Action};
 use nokv_proto::nokvpb::{RecoveryStep, StoreReport};
 use nokv_proto::version::Feature;
 use nokv_transport::{PeerId, RegionId};
 
-use super::rewrite::{Rewrite, is_applied};
-use super::{RecoveryError, Retirement, Stage, report, require};
+use super::doubt::{completion, is_settled, lagging_source};
+use super::rewrite::Rewrite;
+use super::{RecoveryError, Retirement, Stage, report, require, unapplied};
 use crate::apply::replay;
+use crate::merge::Source;
 use crate::message::StoreMessage;
-use crate::records::{Liveness, RegionRecord};
+use crate::records::{ApplyRecord, Liveness, RegionRecord};
 use crate::store::{Job, Store};
 use crate::{MonotonicTime, Raftstore, RegionExt as _};
 
@@ -26,6 +28,8 @@ const REPORT_ATTEMPTS_MAX: usize = 3;
 /// The result of one attempt at a step.
 enum Attempt {
     Done,
+    /// The log carries entries that this source of a merge must apply first.
+    Carries(Box<Source>),
     /// The replica has not come to rest.
     Later,
     /// Another raft loop owns the region.
@@ -73,14 +77,28 @@ impl<E: Engine> Raftstore<E> {
         let region = RegionId(step.region_id);
         require(step.store_id == self.store_id().0, region, "the step is for another store")?;
         let action = step.action.ok_or(RecoveryError::Refused { region, reason: "the step is unknown" })?;
+        let execute = move |it: &mut Step<'_, E>| it.execute(&action, step.claim);
+        while let Attempt::Carries(source) = self.at_owner(region, execute.clone()).await? {
+            self.at_owner(source.region.region_id(), move |it| it.complete(&source)).await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats `work` in the raft loop that owns `region` until it is done.
+    async fn at_owner(
+        &self,
+        region: RegionId,
+        work: impl Fn(&mut Step<'_, E>) -> Result<Attempt, RecoveryError> + Clone + Send + 'static,
+    ) -> Result<Attempt, RecoveryError> {
         loop {
-            let (engine, action) = (self.engine().clone(), action.clone());
+            let (engine, work) = (self.engine().clone(), work.clone());
             let attempt = move |store: &mut Store, now| {
-                let attempt = Step { engine: &engine, store, region, now }.execute(&action, step.claim)?;
+                let attempt = work(&mut Step { engine: &engine, store, region, now })?;
                 Ok(Some(attempt).filter(|attempt| !matches!(attempt, Attempt::Later)))
             };
-            if matches!(self.in_loop(self.router().slot_of(region), attempt).await?, Attempt::Done) {
-                return Ok(());
+            match self.in_loop(self.router().slot_of(region), attempt).await? {
+                Attempt::Elsewhere => {}
+                done => return Ok(done),
             }
         }
     }
@@ -149,7 +167,7 @@ impl<E: Engine> Step<'_, E> {
         }
         match action {
             Action::Retire(_) => self.record(retirements.get(self.region))?,
-            Action::ApplyLog(step) => self.apply_log(step, retired)?,
+            Action::ApplyLog(step) => return self.apply_log(step, retired),
             Action::Rewrite(step) => self.rewrite(step, retired)?,
             Action::Create(step) => self.create(step)?,
             Action::Release(_) => self.record(retired.map(|(_, it)| Retirement { stage: Stage::Released, ..it }))?,
@@ -197,17 +215,31 @@ impl<E: Engine> Step<'_, E> {
         &mut self,
         step: &recovery_step::ApplyLog,
         retired: Option<(Region, Retirement)>,
-    ) -> Result<(), RecoveryError> {
+    ) -> Result<Attempt, RecoveryError> {
         let (_, retirement) = self.expect_retired(retired)?;
+        let (context, view) = (self.store.context().clone(), self.engine.view());
+        let tail = unapplied(context.log.as_ref(), self.region, &ApplyRecord::load(&view, self.region)?)?;
+        match lagging_source((&view, context.log.as_ref()), context.delegates.store(), &tail)? {
+            Some(source) => Ok(Attempt::Carries(Box::new(source))),
+            None => self.replay(retirement, None, &step.rolled_back_source_ids),
+        }
+    }
+
+    fn replay(
+        &mut self,
+        retirement: Retirement,
+        committed: Option<u64>,
+        rolled_back: &[u64],
+    ) -> Result<Attempt, RecoveryError> {
         let (context, view) = (self.store.context().clone(), self.engine.view());
         let (delegates, record) = (&context.delegates, |region| Retirement::load(&view, region));
         let may_take = |source: RegionId, peer: PeerId| {
             let is_retired = matches!(record(source), Ok(Some(it)) if it.stage == Stage::Retired && it.bars(peer.0));
             let is_split_off = RegionRecord::exists(&view, source).is_ok_and(|exists| !exists);
-            (is_retired || is_split_off) && !step.rolled_back_source_ids.contains(&source.0)
+            (is_retired || is_split_off) && !rolled_back.contains(&source.0)
         };
         let store = (delegates.store(), delegates.safe_point().clone());
-        let mut done = replay((&view, context.log.as_ref()), store, self.region, &may_take)?;
+        let mut done = replay((&view, context.log.as_ref()), store, self.region, committed, &may_take)?;
         for id in &done.regions {
             let floor = record(*id)?.map_or(PeerId(0), |known| known.peer_floor);
             let retirement = Retirement { peer_floor: retirement.peer_floor.max(floor), ..retirement };
@@ -220,7 +252,23 @@ impl<E: Engine> Step<'_, E> {
         for (source, successor) in done.merged {
             self.store.notify(source, StoreMessage::Merged(source, successor));
         }
-        Ok(())
+        Ok(Attempt::Done)
+    }
+
+    /// Brings a merge's source up to the entry that froze it. That needs no claim, since the entries are committed.
+    fn complete(&mut self, source: &Source) -> Result<Attempt, RecoveryError> {
+        let (context, view) = (self.store.context().clone(), self.engine.view());
+        if context.mailboxes.slot_of(self.region) != context.slot {
+            return Ok(Attempt::Elsewhere);
+        }
+        let missing = completion((&view, context.log.as_ref()), context.delegates.store(), source)?;
+        let Some(append) = missing else { return Ok(Attempt::Done) };
+        if !self.store.has_peer(self.region) || !self.store.retire_if_barred(self.region) {
+            return Ok(Attempt::Later);
+        }
+        let (_, retirement) = self.expect_retired(self.retired()?)?;
+        context.log.write(&LogBatch { ops: vec![append], ..LogBatch::default() }, true)?;
+        self.replay(retirement, Some(source.commit), &[])
     }
 
     fn rewrite(
@@ -232,7 +280,10 @@ impl<E: Engine> Step<'_, E> {
             return Ok(());
         }
         let (old, retirement) = self.expect_retired(retired)?;
-        let is_applied = is_applied(&self.engine.view(), self.store.context().log.as_ref(), self.region)?;
+        let (context, view) = (self.store.context().clone(), self.engine.view());
+        let (log, store) = (context.log.as_ref(), context.delegates.store());
+        let tail = unapplied(log, self.region, &ApplyRecord::load(&view, self.region)?)?;
+        let is_applied = is_settled((&view, log), store, &old, &tail)?;
         require(is_applied, self.region, "its log is not applied")?;
         require(step.epoch == old.region_epoch, self.region, "its epoch has changed")?;
         let is_barred = step.regions.iter().flat_map(|region| &region.peers).any(|peer| retirement.bars(peer.id));
@@ -245,7 +296,7 @@ impl<E: Engine> Step<'_, E> {
             standby: Default::default(),
             unfinished_restore: step.unfinished_restore,
         };
-        rewrite.check(&self.engine.view(), self.store.context().delegates.store(), self.region)?;
+        rewrite.check(&view, store, self.region)?;
         self.write(&rewrite, retirement.peer_floor)
     }
 

@@ -37,7 +37,7 @@ pub fn recover_stopped(
     require(record.is_some_and(|it| it.liveness == Liveness::Normal), region, "this store has no replica of it")?;
     let term = report::read(engine, log)?.replicas.iter().map(|replica| replica.term).fold(highest_term, u64::max);
     let view = engine.view();
-    engine.write(&replay((&view, log), (store, SafePoint::load(&view)?), region, &|_, _| false)?.batch, true)?;
+    engine.write(&replay((&view, log), (store, SafePoint::load(&view)?), region, None, &|_, _| false)?.batch, true)?;
     let old = RegionRecord::load(&engine.view(), region)?.region;
     let epoch = RegionEpoch { version: old.epoch().version + LEAP, conf_ver: old.epoch().conf_ver + LEAP };
     let peers = vec![Peer { id: new_peer.0, store_id: store.0, ..Peer::default() }];

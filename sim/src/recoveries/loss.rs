@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use nokv_engine::Engine as _;
 use nokv_percolator::Key;
+use nokv_proto::metapb::Region;
 use nokv_raftstore::entry::Payload;
+use nokv_raftstore::read_delegate::DelegateState;
 use nokv_raftstore::records::ApplyRecord;
 use nokv_raftstore::{MemberChange, MembersRequest, NewRegion, PeerId, RegionExt as _, RegionId, SplitRequest};
 use nokv_transport::StoreId;
@@ -27,7 +29,8 @@ pub(super) async fn lose_majority(world: &Arc<World>, writes: &Arc<Writes>, rand
         0 => None,
         1 => deposed_leader(world, writes, random).await,
         kind @ 2..5 => with_pending_change(world, kind - 2, random).await,
-        _ => outdated(world, random).await,
+        5 => outdated(world, random).await,
+        _ => overruled_split(world, writes, random).await,
     };
     let mut stores: Vec<_> = world.slots().iter().map(|slot| slot.store).collect();
     let majority = stores.len() / 2 + 1;
@@ -94,15 +97,10 @@ async fn deposed_leader(world: &Arc<World>, writes: &Arc<Writes>, random: &mut R
         writes.write(world, &leader, &state, random);
         sleep(Duration::from_millis(1)).await;
     }
-    for _ in 0..WAIT_MS_MAX {
-        if let Some((next, state)) = world.leader_of(region).filter(|(_, next)| next.term > state.term) {
-            writes.write(world, &next, &state, random);
-            sleep(random.millis(20, 200)).await;
-            return Some([leader.store, next.store]);
-        }
-        sleep(Duration::from_millis(1)).await;
-    }
-    None
+    let (next, state) = next_leader(world, &state).await?;
+    writes.write(world, &next, &state, random);
+    sleep(random.millis(20, 200)).await;
+    Some([leader.store, next.store])
 }
 
 /// Stops a store, splits one of its regions, and removes the left half from another store. The two then have replicas
@@ -114,17 +112,63 @@ async fn outdated(world: &Arc<World>, random: &mut Random) -> Option<[StoreId; 2
     let mut followers: Vec<_> = state.region.peers.iter().filter(|peer| peer.store_id != leader.store.0).collect();
     random.shuffle(&mut followers);
     let [old, other, ..] = followers[..] else { return None };
-    let mut keys = (b'a'..=b'z').map(|letter| Key::encode(&[letter, b'5']).into_encoded());
-    let start_key = keys.find(|key| state.region.range().contains(key) && *key != state.region.start_key)?;
+    let split = split_off(world, &state.region, 1)?;
     world.kill(StoreId(old.store_id), Loss::Everything, None);
-    let peer_ids = state.region.peers.iter().map(|_| PeerId(world.next_id())).collect();
-    let new = vec![NewRegion { id: RegionId(world.next_id()), start_key, peer_ids }];
-    world.request_split(&leader, SplitRequest { region_id, epoch: state.region.epoch(), new }).await;
-    sleep(random.millis(50, 300)).await;
-    let (epoch, changes) = (world.atlas.region(region_id)?.epoch(), vec![MemberChange::Remove(PeerId(other.id))]);
-    world.request_members(&leader, MembersRequest { region_id, epoch, changes, forced: true }).await;
-    sleep(random.millis(0, 1_000)).await;
+    split_and_remove(world, &leader, split, PeerId(other.id), random).await?;
     Some([old, other].map(|peer| StoreId(peer.store_id)))
+}
+
+/// The same, but the outdated replica was the leader, and its log ends with a split that would give it a version as
+/// high as the real one, or higher.
+async fn overruled_split(world: &Arc<World>, writes: &Arc<Writes>, random: &mut Random) -> Option<[StoreId; 2]> {
+    let has_room = world.slots().len() > 3 && world.options.placement.is_none();
+    let region_id = random.pick(&world.atlas.current()).filter(|_| has_room)?.region_id();
+    let (old, state) = world.leader_of(region_id)?;
+    let overruled = split_off(world, &state.region, 1 + random.index(3))?;
+    isolate(world, old.store);
+    world.request_split(&old, overruled).await;
+    let (leader, state) = next_leader(world, &state).await?;
+    writes.write(world, &leader, &state, random);
+    let other = state.region.peers.iter().find(|peer| ![old.store.0, leader.store.0].contains(&peer.store_id))?;
+    split_and_remove(world, &leader, split_off(world, &state.region, 1)?, PeerId(other.id), random).await?;
+    Some([old.store, StoreId(other.store_id)])
+}
+
+async fn next_leader(world: &World, before: &DelegateState) -> Option<(Arc<Node>, Arc<DelegateState>)> {
+    for _ in 0..WAIT_MS_MAX {
+        if let Some(next) = world.leader_of(before.region.region_id()).filter(|(_, it)| it.term > before.term) {
+            return Some(next);
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    None
+}
+
+/// A request for up to `count` new regions.
+fn split_off(world: &World, region: &Region, count: usize) -> Option<SplitRequest> {
+    let keys = (b'a'..=b'z').map(|letter| Key::encode(&[letter, b'5']).into_encoded());
+    let keys = keys.filter(|key| region.range().contains(key) && *key != region.start_key);
+    let new = Vec::from_iter(keys.take(count).map(|start_key| {
+        let peer_ids = region.peers.iter().map(|_| PeerId(world.next_id())).collect();
+        NewRegion { id: RegionId(world.next_id()), start_key, peer_ids }
+    }));
+    (!new.is_empty()).then(|| SplitRequest { region_id: region.region_id(), epoch: region.epoch(), new })
+}
+
+async fn split_and_remove(
+    world: &Arc<World>,
+    leader: &Arc<Node>,
+    split: SplitRequest,
+    peer: PeerId,
+    random: &mut Random,
+) -> Option<()> {
+    let region_id = split.region_id;
+    world.request_split(leader, split).await;
+    sleep(random.millis(50, 300)).await;
+    let (epoch, changes) = (world.atlas.region(region_id)?.epoch(), vec![MemberChange::Remove(peer)]);
+    world.request_members(leader, MembersRequest { region_id, epoch, changes, forced: true }).await;
+    sleep(random.millis(0, 1_000)).await;
+    Some(())
 }
 
 fn isolate(world: &World, store: StoreId) {

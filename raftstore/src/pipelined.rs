@@ -20,9 +20,11 @@ pub trait Pipelined: Send {
     fn applied(&mut self);
 }
 
+pub(crate) const EARLIER_WRITE_FAILED: &str = "an earlier write to the same keys failed";
+
 impl RegionError {
     /// The refusal of a command that was decided on a write which has failed. The command has had no effect.
     pub fn earlier_write_failed() -> Self {
-        RegionError::ServerIsBusy { reason: "an earlier write to the same keys failed".to_owned(), backoff_ms: 1 }
+        RegionError::ServerIsBusy { reason: EARLIER_WRITE_FAILED.to_owned(), backoff_ms: 1 }
     }
 }

@@ -149,9 +149,9 @@ impl Peer {
         if !self.leads() {
             return self.not_leader();
         }
-        if let Some(transferee) = self.raw.raft.lead_transferee {
-            let leader = self.region.peer(nokv_transport::PeerId(transferee)).copied();
-            return RegionError::NotLeader { region: self.region_id(), leader };
+        if self.raw.raft.lead_transferee.is_some() {
+            // The transferee would name this peer in turn, and TiKV's clients follow a hint without a pause.
+            return RegionError::NotLeader { region: self.region_id(), leader: None };
         }
         let reason = format!("region {} has too many uncommitted bytes", self.region.id);
         RegionError::ServerIsBusy { reason, backoff_ms: 100 }

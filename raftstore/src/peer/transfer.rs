@@ -3,7 +3,7 @@
 //! 1. Ask: `peer/transfer.rs::transfer_leader` chooses a voter. The lease ends first and is not taken up again in this
 //!    term, since the request to campaign at once overrides what followers promised, and may arrive late.
 //! 2. Catch up: raft sends the transferee what it lacks, and takes no proposals meanwhile;
-//!    `peer/propose.rs::why_dropped` names the transferee to those who propose. If it does not take over within an
+//!    `peer/propose.rs::why_dropped` refuses them, and names no leader. If the transferee does not take over within an
 //!    election timeout, raft gives up: the leader goes on, and asks the quorum for each read.
 //! 3. Campaign: the transferee gets `MsgTimeoutNow` and campaigns at once. The others vote although they have just
 //!    heard from their leader; `peer/step.rs::withholds_vote` makes the same exception.

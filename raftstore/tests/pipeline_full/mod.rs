@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use nokv_raftstore::Config;
+use nokv_raftstore::message::StoreMessage;
+use nokv_raftstore::{Config, RegionError, RegionId, StoreId};
 use nokv_transport::memory::MemoryOptions;
 
 use crate::cluster::Cluster;
@@ -32,6 +33,20 @@ fn no_message_is_larger_than_the_network_takes() {
 fn what_a_link_refuses_leaves_little_by_little() {
     let refused = write_much(MemoryOptions { queue_messages_max: 8, ..MemoryOptions::default() });
     assert!((1..2_000).contains(&refused), "{refused} messages were refused");
+}
+
+/// Clients follow a hint at once, and the transferee would send them back.
+#[test]
+fn no_leader_is_named_while_a_transferee_catches_up() {
+    let mut cluster = Cluster::new(3, &[], Config::default());
+    let leader = cluster.elect(1);
+    let (region, next, (done, _result)) = (RegionId(1), leader % 3 + 1, futures_channel::oneshot::channel());
+    cluster.crash(next, 0);
+    cluster.node(leader).send(StoreMessage::TransferLeader { region, to: Some(StoreId(next)), done });
+    cluster.stabilize();
+    let mut write = cluster.node(leader).put(1, b"key", b"value");
+    cluster.stabilize();
+    assert_eq!(write.try_recv(), Ok(Some(Err(RegionError::NotLeader { region, leader: None }))));
 }
 
 /// The writes that 48 clients complete in half a second of virtual time, with a round trip of 2 ms between stores. A

@@ -175,7 +175,10 @@ async fn nothing_follows_a_write_that_a_restore_refuses() {
     rig.log.release();
     assert!(refused.await.is_err());
     for follower in [with_effects.await, without.await] {
-        assert_eq!(follower.unwrap_err().to_string(), RegionError::earlier_write_failed().to_string());
+        let Err(ExecuteError::Region(error)) = follower else { panic!("{follower:?}") };
+        assert_eq!(error, RegionError::earlier_write_failed());
+        let sent = nokv_proto::errorpb::Error::from(error);
+        assert!(sent.stale_command.is_some() && sent.undetermined_result.is_none(), "tikv-client retries it");
     }
     assert_eq!(rig.raftstore.engine().get(Cf::Write, &Key::encode(b"k").append_ts(Timestamp(11))).unwrap(), None);
     assert_eq!(rig.prewrite("k", 20).await.unwrap(), 0, "the key is free again");

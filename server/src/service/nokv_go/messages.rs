@@ -181,6 +181,9 @@ pub(crate) fn region_error(error: errorpb::Error) -> Result<pb::RegionError, Sta
             return Err(Status::failed_precondition(error.message));
         }
         out.entry_too_large = Some(pb::RaftEntryTooLarge { region_id });
+    } else if error.stale_command.is_some() && error.server_is_busy.is_some() {
+        // An earlier write has failed. Only this makes the client ask the same store again.
+        out.not_leader = Some(pb::NotLeader::default());
     } else if error.stale_command.is_some() {
         out.stale_command = Some(pb::StaleCommand {});
     } else {

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_proto::pb::tiny_kv_server::TinyKv;
@@ -15,6 +16,10 @@ use crate::service::calls::Calls;
 use crate::service::handlers::txn_write;
 use crate::service::permissions::{GuardedExecutor, RequestScope};
 use crate::service::tonic_service::tonic_service;
+
+/// Delay of a `not_leader` that names no leader. The client makes five attempts without a pause, which would all fall
+/// into one leader transfer.
+const LEADERLESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers NoKV's client in Go.
 pub struct GoClientService<E: Engine> {
@@ -42,7 +47,7 @@ macro_rules! respond {
     ($response:ident, $served:expr, $answer:expr) => {{
         let mut served = $served.await?;
         let region_error = served.region_error.take();
-        let (response, region_error) = either(region_error, || $answer(served))?;
+        let (response, region_error) = either(region_error, || $answer(served)).await?;
         Ok(Response::new(pb::$response { response, region_error }))
     }};
 }
@@ -77,7 +82,8 @@ tonic_service!(
             let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, reads::batch_get);
             let mut served = served.await?;
-            let (response, region_error) = either(served.region_error.take(), || messages::by_position(&keys, served))?;
+            let (response, region_error) =
+                either(served.region_error.take(), || messages::by_position(&keys, served)).await?;
             Ok(Response::new(pb::KvBatchGetResponse { response: response.transpose()?, region_error }))
         }
 
@@ -98,7 +104,8 @@ tonic_service!(
             let request =
                 kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, reads::scan).await?;
-            let (response, region_error) = either(served.region_error, || messages::whole_page(served.pairs, version))?;
+            let (response, region_error) =
+                either(served.region_error, || messages::whole_page(served.pairs, version)).await?;
             Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
         }
 
@@ -214,14 +221,16 @@ tonic_service!(
 );
 
 /// The two members of a response, of which one is set.
-fn either<T>(
+async fn either<T>(
     region_error: Option<Box<errorpb::Error>>,
     answer: impl FnOnce() -> T,
 ) -> Result<(Option<T>, Option<pb::RegionError>), Status> {
-    match region_error {
-        Some(error) => Ok((None, Some(messages::region_error(*error)?))),
-        None => Ok((Some(answer()), None)),
+    let Some(error) = region_error else { return Ok((Some(answer()), None)) };
+    let error = messages::region_error(*error)?;
+    if error.not_leader.as_ref().is_some_and(|it| it.leader.is_none()) {
+        tokio::time::sleep(LEADERLESS_PAUSE).await;
     }
+    Ok((None, Some(error)))
 }
 
 fn present<T>(request: Option<T>) -> Result<T, Status> {
@@ -231,4 +240,25 @@ fn present<T>(request: Option<T>) -> Result<T, Status> {
 /// Version 0 is the newest there is.
 fn newest_if_zero(version: u64) -> u64 {
     if version == 0 { u64::MAX } else { version }
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_raftstore::{RegionError, RegionId};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_client_retries_after_a_pause_unless_a_leader_is_known() {
+        let not_leader = |leader| RegionError::NotLeader { region: RegionId(1), leader };
+        for (error, pause) in [
+            (not_leader(Some(Default::default())), Duration::ZERO),
+            (not_leader(None), LEADERLESS_PAUSE),
+            (RegionError::earlier_write_failed(), LEADERLESS_PAUSE),
+        ] {
+            let began = tokio::time::Instant::now();
+            let (_, sent) = either(Some(Box::new(error.into())), || ()).await.unwrap();
+            assert_eq!((sent.unwrap().not_leader.is_some(), began.elapsed()), (true, pause));
+        }
+    }
 }

@@ -178,8 +178,8 @@ impl From<RegionError> for errorpb::Error {
                 out.undetermined_result = Some(errorpb::UndeterminedResult { message: out.message.clone() });
             }
             RegionError::ServerIsBusy { reason, backoff_ms } => {
-                // Any leader transfer causes this one. Rust's tikv-client retries only `stale_command`, which it looks
-                // at first; TinyKV's clients know no `server_is_busy`.
+                // A leader transfer causes this one for a contended key. Rust's tikv-client retries only
+                // `stale_command`, which it looks at first; TinyKV's clients know no `server_is_busy`.
                 out.stale_command = (reason == crate::pipelined::EARLIER_WRITE_FAILED).then(Default::default);
                 out.server_is_busy = Some(errorpb::ServerIsBusy { reason, backoff_ms, ..Default::default() });
             }

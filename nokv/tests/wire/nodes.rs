@@ -2,12 +2,15 @@
 //! Each test has its own nodes, on directories and ports of their own.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nokv_proto::kvrpcpb::{Context, GetRequest, RawGetRequest, RawPutRequest};
 use nokv_proto::pdpb::RegionHeartbeatResponse;
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_server::admin::RegionAdmin;
 use nokv_server::pd_client::execute;
+use nokv_transport::RegionId;
+use tonic::transport::Endpoint;
 
 use super::cluster::{Cluster, STORES, context};
 use super::rig::{connect, key, text};
@@ -30,6 +33,39 @@ async fn followers_say_who_leads() {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+    cluster.stop().await;
+}
+
+/// Writes at the leader until it has handed region 1 over. Returns the store that the refusal names, and its delay.
+async fn refusal_during_a_transfer(cluster: &Cluster, agent: &str) -> (Option<u64>, Duration) {
+    let leader = cluster.put(1, "a", "1").await;
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(leader).address())).unwrap();
+    let mut client = TikvClient::new(endpoint.user_agent(agent).unwrap().connect().await.unwrap());
+    loop {
+        let put = RawPutRequest { context: Some(context(1, leader)), key: key("a"), ..Default::default() };
+        let began = Instant::now();
+        let transfer = cluster.node(leader).raftstore().transfer_leader(RegionId(1), None);
+        let (response, _) = tokio::join!(client.raw_put(put), transfer);
+        if let Some(refusal) = response.unwrap().into_inner().region_error.and_then(|error| error.not_leader) {
+            assert_ne!(refusal.leader.map(|peer| peer.store_id), Some(leader));
+            return (refusal.leader.map(|peer| peer.store_id), began.elapsed());
+        }
+    }
+}
+
+/// NoKV's Go client and the lock resolver of TiKV's Java client change stores only on a hint.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_client_is_told_the_next_leader_during_a_transfer() {
+    let cluster = Cluster::start().await;
+    let (mut unnamed, mut named) = (0, 0);
+    while unnamed < 5 || named < 5 {
+        unnamed += usize::from(refusal_during_a_transfer(&cluster, "nokv").await.0.is_none());
+        match refusal_during_a_transfer(&cluster, "grpc-go/1.63.2").await {
+            (Some(_), _) => named += 1,
+            // A slow machine can only add to the delay.
+            (None, delay) => assert!(delay >= Duration::from_millis(100), "the store did not wait: {delay:?}"),
         }
     }
     cluster.stop().await;
@@ -120,7 +156,7 @@ async fn placement_cannot_transfer_a_leader_to_a_node_that_has_stopped() {
     cluster.stop_node(3).await;
     until_async("the leader has missed store 3", async || {
         let raftstore = cluster.node(cluster.put(1, "a", "1").await).raftstore();
-        let progress = raftstore.progress(nokv_transport::RegionId(1)).await.unwrap_or_default();
+        let progress = raftstore.progress(RegionId(1)).await.unwrap_or_default();
         let Some(absent) = progress.iter().find(|it| it.peer.store_id == 3 && !it.active) else { return false };
         let mut step = RegionHeartbeatResponse { region_id: 1, ..Default::default() };
         step.transfer_leader.get_or_insert_default().peer = Some(absent.peer);

@@ -15,6 +15,7 @@
 //! | `admin.rs` | `nokvpb.Admin`: shows and changes regions |
 //! | `node_calls.rs`, `permissions/` | which calls only nodes make; who may call what, and with which keys |
 //! | `cluster_check.rs` | refuses requests that are meant for another cluster |
+//! | `next_leader.rs` | names the next leader to clients that cannot find it themselves |
 //! | `calls.rs` | counters and latencies of each call |
 //! | `router.rs`, `serve_each.rs` | which service a request goes to; connections that end with their certificate |
 //! | `tonic_service.rs` | implements a service so that it compiles quickly |
@@ -31,6 +32,7 @@ mod admin;
 mod calls;
 mod cluster_check;
 mod handlers;
+mod next_leader;
 mod node_calls;
 mod nokv_go;
 mod permissions;

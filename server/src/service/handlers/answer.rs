@@ -27,6 +27,8 @@ pub(crate) trait Answer: Default {
     fn kind(&self) -> Kind;
     /// Whether it is the region error `server_is_busy`.
     fn is_busy(&self) -> bool;
+    /// The region error `not_leader`, if it is that.
+    fn not_leader(&mut self) -> Option<&mut errorpb::NotLeader>;
 }
 
 /// Makes the response to a command's result: a region error or an answer, never both.
@@ -66,6 +68,10 @@ macro_rules! answer {
 
             fn is_busy(&self) -> bool {
                 self.region_error.as_ref().is_some_and(|error| error.server_is_busy.is_some())
+            }
+
+            fn not_leader(&mut self) -> Option<&mut errorpb::NotLeader> {
+                self.region_error.as_mut()?.not_leader.as_mut()
             }
         }
     };

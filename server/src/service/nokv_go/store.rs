@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_proto::pb::tiny_kv_server::TinyKv;
@@ -16,10 +15,6 @@ use crate::service::calls::Calls;
 use crate::service::handlers::txn_write;
 use crate::service::permissions::{GuardedExecutor, RequestScope};
 use crate::service::tonic_service::tonic_service;
-
-/// Delay of a `not_leader` that names no leader. The client makes five attempts without a pause, which would all fall
-/// into one leader transfer.
-const LEADERLESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers NoKV's client in Go.
 pub struct GoClientService<E: Engine> {
@@ -47,7 +42,7 @@ macro_rules! respond {
     ($response:ident, $served:expr, $answer:expr) => {{
         let mut served = $served.await?;
         let region_error = served.region_error.take();
-        let (response, region_error) = either(region_error, || $answer(served)).await?;
+        let (response, region_error) = either(region_error, || $answer(served))?;
         Ok(Response::new(pb::$response { response, region_error }))
     }};
 }
@@ -55,7 +50,7 @@ macro_rules! respond {
 tonic_service!(
     impl<E: Engine> TinyKv for GoClientService<E> {
         async fn kv_get(&self, request: Request<pb::KvGetRequest>) -> Answered<pb::KvGetResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvGetRequest { context, request } = request.into_inner();
             let pb::GetRequest { key, version } = present(request)?;
             let (context, version) = (context.map(messages::context), newest_if_zero(version));
@@ -68,7 +63,7 @@ tonic_service!(
         }
 
         async fn kv_batch_get(&self, request: Request<pb::KvBatchGetRequest>) -> Answered<pb::KvBatchGetResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvBatchGetRequest { context, request } = request.into_inner();
             let requests = present(request)?.requests;
             let version = requests.first().map_or(0, |first| first.version);
@@ -82,13 +77,12 @@ tonic_service!(
             let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, reads::batch_get);
             let mut served = served.await?;
-            let (response, region_error) =
-                either(served.region_error.take(), || messages::by_position(&keys, served)).await?;
+            let (response, region_error) = either(served.region_error.take(), || messages::by_position(&keys, served))?;
             Ok(Response::new(pb::KvBatchGetResponse { response: response.transpose()?, region_error }))
         }
 
         async fn kv_scan(&self, request: Request<pb::KvScanRequest>) -> Answered<pb::KvScanResponse> {
-            let scope = RequestScope::of(&request)?.of_foreign_client();
+            let scope = scope_of(&request)?;
             let pb::KvScanRequest { context, request } = request.into_inner();
             let pb::ScanRequest { start_key, limit, version, include_start, reverse } = present(request)?;
             if reverse {
@@ -104,13 +98,12 @@ tonic_service!(
             let request =
                 kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, reads::scan).await?;
-            let (response, region_error) =
-                either(served.region_error, || messages::whole_page(served.pairs, version)).await?;
+            let (response, region_error) = either(served.region_error, || messages::whole_page(served.pairs, version))?;
             Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
         }
 
         async fn kv_prewrite(&self, request: Request<pb::KvPrewriteRequest>) -> Answered<pb::KvPrewriteResponse> {
-            let scope = RequestScope::of(&request)?.of_foreign_client();
+            let scope = scope_of(&request)?;
             let pb::KvPrewriteRequest { context, request } = request.into_inner();
             let request = present(request)?;
             let mutations =
@@ -133,7 +126,7 @@ tonic_service!(
         }
 
         async fn kv_commit(&self, request: Request<pb::KvCommitRequest>) -> Answered<pb::KvCommitResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvCommitRequest { context, request } = request.into_inner();
             let pb::CommitRequest { keys, start_version, commit_version } = present(request)?;
             let context = context.map(messages::context);
@@ -148,7 +141,7 @@ tonic_service!(
             &self,
             request: Request<pb::KvBatchRollbackRequest>,
         ) -> Answered<pb::KvBatchRollbackResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvBatchRollbackRequest { context, request } = request.into_inner();
             let pb::BatchRollbackRequest { keys, start_version } = present(request)?;
             let context = context.map(messages::context);
@@ -165,7 +158,7 @@ tonic_service!(
             &self,
             request: Request<pb::KvResolveLockRequest>,
         ) -> Answered<pb::KvResolveLockResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvResolveLockRequest { context, request } = request.into_inner();
             let pb::ResolveLockRequest { start_version, commit_version, keys } = present(request)?;
             if keys.is_empty() {
@@ -188,7 +181,7 @@ tonic_service!(
             &self,
             request: Request<pb::KvCheckTxnStatusRequest>,
         ) -> Answered<pb::KvCheckTxnStatusResponse> {
-            let scope = RequestScope::of(&request)?;
+            let scope = scope_of(&request)?;
             let pb::KvCheckTxnStatusRequest { context, request } = request.into_inner();
             let request = present(request)?;
             let request = kvrpcpb::CheckTxnStatusRequest {
@@ -220,17 +213,20 @@ tonic_service!(
     }
 );
 
+/// NoKV's Rust client never uses this protocol, whatever the user agent says.
+fn scope_of<T>(request: &Request<T>) -> Result<RequestScope, Status> {
+    RequestScope::of(request).map(RequestScope::of_foreign_client)
+}
+
 /// The two members of a response, of which one is set.
-async fn either<T>(
+fn either<T>(
     region_error: Option<Box<errorpb::Error>>,
     answer: impl FnOnce() -> T,
 ) -> Result<(Option<T>, Option<pb::RegionError>), Status> {
-    let Some(error) = region_error else { return Ok((Some(answer()), None)) };
-    let error = messages::region_error(*error)?;
-    if error.not_leader.as_ref().is_some_and(|it| it.leader.is_none()) {
-        tokio::time::sleep(LEADERLESS_PAUSE).await;
+    match region_error {
+        Some(error) => Ok((None, Some(messages::region_error(*error)?))),
+        None => Ok((Some(answer()), None)),
     }
-    Ok((None, Some(error)))
 }
 
 fn present<T>(request: Option<T>) -> Result<T, Status> {
@@ -240,25 +236,4 @@ fn present<T>(request: Option<T>) -> Result<T, Status> {
 /// Version 0 is the newest there is.
 fn newest_if_zero(version: u64) -> u64 {
     if version == 0 { u64::MAX } else { version }
-}
-
-#[cfg(test)]
-mod tests {
-    use nokv_raftstore::{RegionError, RegionId};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_client_retries_after_a_pause_unless_a_leader_is_known() {
-        let not_leader = |leader| RegionError::NotLeader { region: RegionId(1), leader };
-        for (error, pause) in [
-            (not_leader(Some(Default::default())), Duration::ZERO),
-            (not_leader(None), LEADERLESS_PAUSE),
-            (RegionError::earlier_write_failed(), LEADERLESS_PAUSE),
-        ] {
-            let began = tokio::time::Instant::now();
-            let (_, sent) = either(Some(Box::new(error.into())), || ()).await.unwrap();
-            assert_eq!((sent.unwrap().not_leader.is_some(), began.elapsed()), (true, pause));
-        }
-    }
 }

@@ -26,6 +26,7 @@ use crate::executor::{Authorized, ExecuteError, Executor, StandbyWait};
 use crate::resolved_ts_worker::check_leader;
 use crate::service::calls::CallMetrics;
 use crate::service::handlers::answer::Answer;
+use crate::service::next_leader::with_next_leader;
 use crate::slow_log::summary::Summarize;
 
 /// Why a client is to come back later.
@@ -151,7 +152,8 @@ impl<E: Engine> GuardedExecutor<E> {
         A: Answer + Revealing + Send + 'a,
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
-        call.measure(scope, request.summary(), self.serve(scope, request, handler))
+        let (summary, raftstore) = (request.summary(), self.executor.raftstore());
+        call.measure(scope, summary, with_next_leader(raftstore, scope, self.serve(scope, request, handler)))
     }
 
     /// The executor for destroying a range. The outcome of the check is always audited.

@@ -364,6 +364,22 @@ fn a_merge_is_applied_even_if_another_replica_has_the_better_log() {
     assert_eq!([false, true].map(applied), [9, 6]);
 }
 
+/// Region 1 has lost all its keys to region 2. Of its two outdated replicas, the one with the lower version has the
+/// longer log.
+#[test]
+fn a_better_log_is_applied_before_an_outdated_replica_fills_a_gap() {
+    let model = Model { ids: Cell::new(100), ..Model::default() };
+    let replicas = [(1, "", "g", 5, 9), (1, "", "", 3, 8), (1, "", "m", 4, 7), (2, "", "g", 7, 9), (3, "m", "", 4, 7)];
+    for (store_id, (id, start, end, version, time)) in (1..).zip(replicas) {
+        let peers = [store_id, 8, 9].map(|store_id| Peer { id: id * 10 + store_id, store_id, ..Peer::default() });
+        model.put(Region { peers: peers.to_vec(), ..part(id, start, end, version) }, &peers[0], time);
+    }
+    model.replicas.borrow_mut().get_mut(&(2, 1)).unwrap().applied_index = 6;
+    let recovery = Recovery { stores: (1..=5).collect(), lost: vec![8, 9], accept_loss: false };
+    recover_all(&model, &recovery, &mut Rng::with_seed(1));
+    assert_eq!(model.replicas.borrow()[&(2, 1)].applied_index, 8);
+}
+
 #[test]
 fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
     let mut model = Model::default();
@@ -401,13 +417,13 @@ fn a_run_that_has_lost_one_claim_changes_no_store() {
 }
 
 #[test]
-fn a_created_region_is_reported_until_a_later_recovery_finds_it_in_use() {
+fn a_created_region_is_reported_by_a_later_recovery_too() {
     let (mut model, recovery) = (Model::default(), Recovery { stores: vec![1], lost: vec![2], accept_loss: true });
     let is_empty = |case| {
         (model.earlier_recoveries, model.newest_commit) = case;
         recover_all(&model, &recovery, &mut Rng::with_seed(1)).recovered[0].is_empty
     };
-    assert_eq!([(0, 0), (0, 5), (1, 0), (1, 5)].map(is_empty), [true, true, true, false]);
+    assert_eq!([(0, 0), (0, 5), (1, 0), (1, 5)].map(is_empty), [true; 4]);
 }
 
 #[test]

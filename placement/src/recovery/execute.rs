@@ -89,7 +89,7 @@ pub struct Recovered {
     pub store: u64,
     /// The highest commit timestamp in its range; 0 = none.
     pub newest_commit: u64,
-    /// Whether it was created without data: by this recovery, or by an earlier one if it still has no commit.
+    /// Whether it was created without data. An earlier recovery counts: a further loss may have prevented its report.
     pub is_empty: bool,
 }
 
@@ -301,13 +301,11 @@ impl<C: Cluster> Round<'_, C> {
         for Replica { store, region, .. } in self.survey.replicas().filter(|replica| replica.report.is_recovered) {
             let range = RecoveryRange { start_key: region.start_key.clone(), end_key: region.end_key.clone() };
             let newest_commit = self.cluster.newest_commit(store, range).await.map_err(RecoverError::Call)?;
-            // An earlier recovery has made no report if a further loss has cut it short.
-            let is_news = newest_commit == 0 || region.epoch().conf_ver > leap_floor(self.cluster.recovery_number());
             all.push(Recovered {
                 region: region.clone(),
                 store,
                 newest_commit,
-                is_empty: is_news && self.is_created(store, region),
+                is_empty: self.is_created(store, region),
             });
         }
         all.sort_by(|one, other| one.region.start_key.cmp(&other.region.start_key));

@@ -90,10 +90,16 @@ impl<'a> Survey<'a> {
         if !unapplied.is_empty() {
             return Next::ApplyLogs(unapplied);
         }
+        let survivors = survivors(claims.iter().copied());
         let mut kept = settle(claims, &mut covered);
-        // An outdated replica that fills a gap waits until the survivor of its region has the region's id.
+        // An outdated replica that fills a gap waits until the survivor of its region has the region's id, or has lost
+        // its keys to newer regions. The best of the other logs is applied then, and may outrank it.
         let mut ids = BTreeSet::new();
-        let ready = kept.iter().take_while(|(it, _)| it.is_applied() && ids.insert(it.region.id)).count();
+        let is_ready = |(it, _): &&Kept<'_>| {
+            let is_best = ids.is_empty() || survivors.get(&it.region.id).is_some_and(|best| best.store == it.store);
+            it.is_applied() && is_best && ids.insert(it.region.id)
+        };
+        let ready = kept.iter().take_while(is_ready).count();
         match kept.first() {
             Some((first, _)) if ready == 0 => Next::ApplyLogs(vec![*first]),
             Some(_) => Next::Rewrite(kept.drain(..ready).collect()),

@@ -89,10 +89,10 @@ fn report(number: u64, outcome: &Outcome, json: bool) -> Answer {
     let mut values = Vec::new();
     for it in &outcome.recovered {
         let newest = match it.newest_commit {
-            _ if it.is_empty => "none: created empty".to_owned(),
             0 => "none".to_owned(),
             commit => format!("{commit} ({})", date_of(commit)),
         };
+        let newest = if it.is_empty { newest + ": created empty" } else { newest };
         let range = region_text(&it.region);
         values.push(json!({
             "region_id": it.region.id, "range": range, "store_id": it.store, "newest_commit": it.newest_commit,

@@ -50,7 +50,7 @@ fn all_three_ways_load_every_format_alike() {
         for (name, source) in [("file", path), ("pipe", "-")] {
             for command in [format!("load --cluster {cluster}"), format!("db import --dir {db}")] {
                 let words = format!("{command} {source} --key ID --prefix {name}{at}/{flags}");
-                assert_eq!(piped(&words, file), (0, "1 pairs loaded\n".to_owned()), "{words}");
+                assert_eq!(piped(&words, file), (0, "1 pair loaded\n".to_owned()), "{words}");
             }
             assert_eq!(run(&["db", "get", "--dir", db, &format!("{name}{at}/7")]).1.trim_end(), expected);
         }

@@ -147,10 +147,10 @@ fn a_role_is_granted_and_checked_in_the_same_words() {
     let shown = cluster.does("ann", "role grant app monitor");
     assert_eq!(
         shown,
-        "ROLE  MAY        SPACE  KEYS\n\
-         app   monitor    -      -\n\
-         app   readwrite  -      prefix app/\n\
-         app   read       raw    a .. c\n"
+        "ROLE  PERMISSION  SPACE  KEYS\n\
+         app   monitor     -      -\n\
+         app   readwrite   -      prefix app/\n\
+         app   read        raw    a .. c\n"
     );
     cluster.does("ann", "user create bob --role app");
     let allowed = cluster.does("ann", "auth check bob write app/1");

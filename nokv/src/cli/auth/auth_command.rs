@@ -231,7 +231,7 @@ async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
         table.users.len(),
         table.tokens.len()
     );
-    let mut nodes = Table::new(&["STORE", "REVISION", "TLS", "HEARD", "REVOKED"]);
+    let mut nodes = Table::new(&["STORE", "REVISION", "TLS", "LAST-SEEN", "REVOKED"]);
     for it in &response.followers {
         let tls = if it.requires_tls { "required" } else { "not required" };
         let heard = format!("{} s ago", it.heard_ms / 1_000);

@@ -208,7 +208,7 @@ async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
 
 /// A line for each thing that a role allows.
 fn describe(roles: &[Role], names: Option<&Names>) -> Table {
-    let mut table = Table::new(&["ROLE", "MAY", "SPACE", "KEYS"]);
+    let mut table = Table::new(&["ROLE", "PERMISSION", "SPACE", "KEYS"]);
     for stored in roles {
         let role = RoleText::of(stored);
         let row = |table: &mut Table, what: &str, space: &str, keys: &str| {

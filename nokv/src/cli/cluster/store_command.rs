@@ -217,8 +217,18 @@ fn find(stores: &[StoreView], id: u64) -> Result<&StoreView, Failure> {
 
 /// Stores as a table for people.
 pub(crate) fn store_table(stores: &[StoreView]) -> String {
-    let mut table =
-        Table::new(&["STORE", "ADDRESS", "STATE", "HEARD", "PEERS", "LEADERS", "DATA", "FREE", "OF", "LEAVING"]);
+    let mut table = Table::new(&[
+        "STORE",
+        "ADDRESS",
+        "STATE",
+        "LAST-SEEN",
+        "PEERS",
+        "LEADERS",
+        "DATA",
+        "FREE",
+        "CAPACITY",
+        "LEAVING",
+    ]);
     for view in stores {
         let store = view.store.clone().unwrap_or_default();
         let removing = view.drain_from > 0 && !view.is_removed();

@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use nokv_client::ScanRange;
 use nokv_embedded::{Db, Error};
 use nokv_percolator::Timestamp;
+use nokv_server::doctor::words::counted;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Value, json};
 
@@ -386,10 +387,8 @@ fn count(opened: &Opened, json: bool) -> Result<Answer, Failure> {
 fn export(opened: &Opened, file: &Path, json: bool) -> Result<Answer, Failure> {
     let out = ExportFile::create(file)?;
     let (pairs, note) = export_to(opened, &*out.file)?;
-    let answer = match out.is_new_file() {
-        true => done(json, &json!({ "pairs": pairs }), format!("{pairs} pairs written to {}", file.display())),
-        false => Answer::ok(""),
-    };
+    let text = format!("{} written to {}", counted(pairs, "pair"), file.display());
+    let answer = if out.is_new_file() { done(json, &json!({ "pairs": pairs }), text) } else { Answer::ok("") };
     out.finish()?;
     Ok(answer.with_notes(note))
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use clap::{Args, ValueEnum};
 use nokv_gateway::records::{FileEntry, Format, Options, Record, RecordReader, Repeats};
 use nokv_proto::errors::{ErrorCode, tag};
+use nokv_server::doctor::words::counted;
 use nokv_spaces::ExportEncoder;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::{Map, Value};
@@ -158,7 +159,7 @@ impl<R: Read> Records<R> {
         notes.extend(
             (expired > 0).then(|| format!("{expired} entries have expired since the export, and were skipped")),
         );
-        let answer = Answer::ok(format!("{pairs} pairs loaded\n"));
+        let answer = Answer::ok(format!("{} loaded\n", counted(pairs, "pair")));
         answer.with_notes(notes)
     }
 

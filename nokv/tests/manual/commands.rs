@@ -1,9 +1,13 @@
 //! Every `nokv` command and flag that the manual shows exists. Values of flags and arguments are not checked.
 //! The check itself is tested on a page that has mistakes on purpose.
 
-use clap::Command;
+use clap::{Arg, Command};
 
-use super::pages;
+use super::{files_below, page, pages};
+
+/// Flags of Celery, redis-cli, Helm, Docker, MySQL's client and the simulator.
+const OF_OTHER_PROGRAMS: [&str; 8] =
+    ["without-gossip", "without-mingle", "cacert", "atomic", "set", "memory", "host", "scenarios"];
 
 /// The inline code of a page, and the commands in its code blocks. Inline code in a command's output counts too.
 fn code(page: &str) -> Vec<String> {
@@ -38,6 +42,12 @@ fn is_name(word: &str) -> bool {
     !word.starts_with('-') && word.chars().all(|it| it.is_ascii_lowercase() || it == '-')
 }
 
+fn flag_of<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+    let is_named =
+        |arg: &&Arg| arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name));
+    command.get_arguments().find(is_named)
+}
+
 /// The first word that is neither a command nor a flag at its place.
 fn unknown_word<'a>(root: &Command, words: &[&'a str]) -> Option<&'a str> {
     let (mut command, mut expects_value) = (root, false);
@@ -48,10 +58,7 @@ fn unknown_word<'a>(root: &Command, words: &[&'a str]) -> Option<&'a str> {
         }
         if let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) {
             let name = flag.split_once('=').map_or(flag, |(name, _)| name);
-            let known = command.get_arguments().find(|arg| {
-                arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
-            });
-            let Some(known) = known else { return Some(word) };
+            let Some(known) = flag_of(command, name) else { return Some(word) };
             expects_value = known.get_action().takes_values() && !flag.contains('=');
         } else if expects_value {
             expects_value = false;
@@ -95,6 +102,32 @@ fn every_command_and_flag_in_the_manual_exists() {
     }
     assert!(unknown.is_empty(), "unknown commands and flags:\n{}", unknown.join("\n"));
     assert!(count > 500, "only {count} commands were found");
+}
+
+fn any_command_has(command: &Command, flag: &str) -> bool {
+    flag_of(command, flag).is_some() || command.get_subcommands().any(|inner| any_command_has(inner, flag))
+}
+
+/// The flags that a page names without a command, and that neither a command nor a script has.
+fn unknown_lone_flags(root: &Command, scripts: &[(String, String)], page: &str) -> Vec<String> {
+    let ends_word = |it: char| !it.is_ascii_alphanumeric() && it != '-';
+    let is_known = |flag: &str| {
+        flag.ends_with(['*', '-'])
+            || any_command_has(root, flag)
+            || OF_OTHER_PROGRAMS.contains(&flag)
+            || scripts.iter().any(|(_, text)| text.split(ends_word).any(|it| it.strip_prefix("--") == Some(flag)))
+    };
+    let name = |code: &str| code.strip_prefix("--")?.split([' ', '=']).next().map(str::to_owned);
+    code(page).iter().filter_map(|it| name(it)).filter(|flag| !flag.is_empty() && !is_known(flag)).collect()
+}
+
+#[test]
+fn every_flag_that_is_named_without_a_command_exists() {
+    let (root, scripts) = (program(), [".sh", ".py"].map(|ending| files_below("scripts", ending)).concat());
+    let pages = pages().into_iter().chain([("CHANGELOG.md".to_owned(), page("../CHANGELOG.md"))]);
+    let unknown = pages.map(|(name, text)| (name, unknown_lone_flags(&root, &scripts, &text)));
+    assert_eq!(Vec::from_iter(unknown.filter(|(_, flags)| !flags.is_empty())), []);
+    assert_eq!(unknown_lone_flags(&root, &scripts, "`--take-over`, `--long`, `--take-ove ID`"), ["take-ove"]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The index lists every page, and each guarantee names a test that exists: `file::name`, a script, or a scenario
-//! of the simulator.
+//! of the simulator. So do the functions that the design pages name.
 
 use super::{files_below, page, pages, repository};
 
@@ -55,4 +55,27 @@ fn a_missing_test_is_found() {
     for wrong in ["", "scenario `no_such`", "`no/such.sh`", "`no/such.rs::a`", "`nokv/tests/manual.rs::page`"] {
         assert!(!exists(wrong), "{wrong}");
     }
+}
+
+/// Those of a page's `file.rs::function` that no source has. A path may leave out `src/` and its first folders.
+fn missing_functions<'a>(page: &'a str, sources: &[(String, String)]) -> Vec<&'a str> {
+    let short = |path: &str| format!("/{path}").replace("/src/", "/");
+    let is_missing = |code: &&str| {
+        let Some((file, name)) = code.split_once(".rs::") else { return false };
+        let (file, begins) = (short(file) + ".rs", ["(", "<"].map(|next| format!("fn {name}{next}")));
+        !sources.iter().any(|(path, text)| short(path).ends_with(&file) && begins.iter().any(|it| text.contains(it)))
+    };
+    page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).filter(is_missing).collect()
+}
+
+#[test]
+fn every_function_in_the_design_pages_exists() {
+    let folders = std::fs::read_dir(repository()).unwrap().map(Result::unwrap);
+    let crates = folders.filter(|folder| folder.path().join("Cargo.toml").is_file());
+    let sources: Vec<_> = crates.flat_map(|it| files_below(it.file_name().to_str().unwrap(), ".rs")).collect();
+    for (name, text) in files_below("docs/design", ".md") {
+        assert_eq!(missing_functions(&text, &sources), [""; 0], "{name}");
+    }
+    let page = "`manual/references.rs::exists`, `manual/references.rs::exist`, `ferences.rs::exists`";
+    assert_eq!(missing_functions(page, &sources), ["manual/references.rs::exist", "ferences.rs::exists"]);
 }

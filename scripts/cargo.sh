@@ -43,7 +43,7 @@ if [[ $profile == dev || $profile == test ]]; then
   [[ $command != build ]] || echo "development build, with $ROCKSDB_ORIGIN; measure performance only with --release" >&2
 else
   unset ROCKSDB_LIB_DIR ROCKSDB_INCLUDE_DIR ROCKSDB_STATIC
-  [[ $command != build ]] ||
+  [[ $command != build || $profile == simulate ]] ||
     echo "optimised build ($profile); the first one compiles RocksDB and takes much longer than a development build" >&2
 fi
 exec cargo "$@"

@@ -87,10 +87,19 @@ previous_release() {
   echo "$tree/target/debug/nokv"
 }
 
+# Runs the simulator. Building it optimised takes less time than that saves in the long checks.
+simulator() {
+  local program=$SIMULATOR_GIVEN
+  if [[ ! -x $program ]]; then
+    build_with_cargo --package nokv-sim --features failpoints --profile simulate || return
+    program=$(build_output simulate nokv-sim)
+  fi
+  "$program" "$@"
+}
 # seeds FIRST END: prints that range, moved by the offset.
 seeds() { echo "$((OFFSET + $1))..$((OFFSET + $2))"; }
 # simulate FIRST END OPTION...
-simulate() { "${NOKV_BIN%/*}/nokv-sim" --seeds "$(seeds "$1" "$2")" --jobs "$(nproc)" "${@:3}"; }
+simulate() { simulator --seeds "$(seeds "$1" "$2")" --jobs "$(nproc)" --keep-going "${@:3}"; }
 
 run() {
   local old
@@ -104,7 +113,7 @@ run() {
     jobs) simulate 0 5000 --scenarios jobs --seconds 8 ;;
     sites) simulate 0 5000 --scenarios sites --seconds 3 ;;
     operator) simulate 0 5000 --scenario operator ;;
-    mutations) "${NOKV_BIN%/*}/nokv-sim" --mutations ;;
+    mutations) simulator --mutations ;;
     recoveries) SEEDS=$(seeds 32 2000) scripts/test.sh --test sim --ignored recoveries:: ;;
     restores) SEEDS=$(seeds 12 200) scripts/test.sh --test sim --ignored restores:: ;;
     embedded-isolation) FIRST_SEED=$OFFSET scripts/test.sh --lib --ignored isolation_tests ;;
@@ -130,6 +139,7 @@ run() {
   esac
 }
 
+readonly SIMULATOR_GIVEN=${NOKV_BIN:+$(dirname "$NOKV_BIN")/nokv-sim}
 NOKV_BIN=$(build_nokv dev)
 export NOKV_BIN
 logs="artifacts/long/$(date +%Y%m%d-%H%M%S)" failed=0

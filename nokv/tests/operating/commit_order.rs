@@ -508,3 +508,56 @@ async fn a_commit_at_or_below_that_of_another_is_refused_or_keeps_its_writes() {
         assert_eq!(go.client.get(key).await.unwrap().unwrap(), "locked");
     }
 }
+
+/// NoKV's Go client takes a pessimistic lock for a prewritten one. It rolls the key back if the primary that the lock
+/// named has expired, although the key may have been prewritten under another primary since.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rollback_of_a_key_for_a_stale_lock_leaves_its_transaction_whole() {
+    let dir = TempDir::new().unwrap();
+    let (_node, go) = two_regions(&dir).await;
+    let roll_back = async |key: &'static str, region_of: &str, start_ts: Timestamp| {
+        let request = pb::ResolveLockRequest { keys: vec![key.into()], start_version: start_ts.0, commit_version: 0 };
+        let request = pb::KvResolveLockRequest { context: go.context(region_of).await, request: Some(request) };
+        go.calls().kv_resolve_lock(request).await.unwrap().into_inner().response
+    };
+    for (primary, secondary, commits_first) in [("a", "x", true), ("b", "y", false)] {
+        let start_ts = go.client.timestamp().await.unwrap();
+        lock(&go, secondary, "former", start_ts).await;
+        for key in [primary, secondary] {
+            prewrite_locked(&go, key, primary, start_ts).await;
+        }
+        let both = (start_ts, go.client.timestamp().await.unwrap());
+        if commits_first {
+            assert_eq!(commit_key(&go, primary, both).await, None);
+        }
+        assert_eq!(roll_back(secondary, primary, start_ts).await, None, "the key is in another region");
+        assert_eq!(roll_back(secondary, secondary, start_ts).await.unwrap().error, None);
+        assert_eq!(commit_key(&go, primary, both).await.is_none(), commits_first);
+        assert_eq!(go.client.get(secondary).await.unwrap().is_some(), commits_first);
+    }
+}
+
+/// client-go remembers a rollback by the start timestamp alone, and then reads past that transaction's other locks.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_mark_on_a_former_primary_is_no_outcome_to_remember() {
+    let dir = TempDir::new().unwrap();
+    let (node, go) = two_regions(&dir).await;
+    let endpoint = Channel::from_shared(format!("http://{}", node.address)).unwrap().user_agent("grpc-go/1").unwrap();
+    let (mut tikv, (start_ts, now)) = (TikvClient::new(endpoint.connect().await.unwrap()), go.timestamps().await);
+    for (resolving_pessimistic_lock, action) in [
+        (false, kvrpcpb::Action::LockNotExistRollback),
+        (true, kvrpcpb::Action::LockNotExistDoNothing),
+        (false, kvrpcpb::Action::NoAction),
+    ] {
+        let request = kvrpcpb::CheckTxnStatusRequest {
+            context: Some(kvrpcpb::Context { region_id: go.region("former").await, ..Default::default() }),
+            primary_key: "former".into(),
+            lock_ts: start_ts.0,
+            current_ts: now.0,
+            rollback_if_not_exist: true,
+            resolving_pessimistic_lock,
+            ..Default::default()
+        };
+        assert_eq!(tikv.kv_check_txn_status(request).await.unwrap().into_inner().action(), action);
+    }
+}

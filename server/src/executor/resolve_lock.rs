@@ -21,7 +21,7 @@ pub struct ResolveRegion {
     pub commit_ts: Timestamp,
 }
 
-/// What the rollback of a whole region does with a lock.
+/// What a rollback does with a lock.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Ending {
     /// It is rolled back, or refused if the caller may not change it.
@@ -56,8 +56,22 @@ impl<E: Engine> Authorized<'_, E> {
         self.write_in_turns(context, resolve.start_ts, meant, turn).await
     }
 
-    /// Rolls back locks that the caller has not named. It may have met a pessimistic lock, whose primary can be a
-    /// former one and says nothing about the others. So a pessimistic transaction is decided at its final primary.
+    /// Resolves the transaction's locks among the `keys` that a request names. NoKV's Rust client releases pessimistic
+    /// locks by another call, so only other clients' rollbacks are checked.
+    pub(crate) async fn resolve_named(
+        &self,
+        context: &RequestContext,
+        resolve: ResolveRegion,
+        keys: Vec<Key>,
+    ) -> Result<Reply<()>, ExecuteError> {
+        if resolve.commit_ts.is_zero() && self.caller.is_foreign() && self.client().is_some() {
+            return Box::pin(self.roll_back_found(context, resolve.start_ts, keys)).await;
+        }
+        self.resolve_keys(context, resolve, keys).await
+    }
+
+    /// The caller may have met a pessimistic lock, whose primary can be a former one. That says nothing about other
+    /// keys, or about a later prewrite of the same key. So a pessimistic transaction is decided at its final primary.
     async fn roll_back_found(
         &self,
         context: &RequestContext,
@@ -89,15 +103,15 @@ impl<E: Engine> Authorized<'_, E> {
         start_ts: Timestamp,
         keys: Vec<Key>,
     ) -> Result<BTreeMap<Ending, Vec<Key>>, ExecuteError> {
-        let view = self.view(context, []).await?;
+        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
         let writable = self.caller.writable_keys();
         let mut endings = BTreeMap::<Ending, Vec<Key>>::new();
         for key in keys {
             let Some(lock) = self.checked(Holders::load(&view.view, &key))?.take(start_ts) else { continue };
-            let ending = if lock.for_update_ts.is_zero() || !writable.may_change(&self.checked(lock.info(&key))?) {
-                Ending::AsAsked
-            } else if lock.kind == LockKind::Pessimistic {
+            let ending = if lock.kind == LockKind::Pessimistic {
                 Ending::Release
+            } else if lock.for_update_ts.is_zero() || !writable.may_change(&self.checked(lock.info(&key))?) {
+                Ending::AsAsked
             } else {
                 Ending::Follow(lock.primary)
             };

@@ -441,7 +441,7 @@ pub(crate) async fn resolve_lock<E: Engine>(
     let one =
         ResolveRegion { start_ts: Timestamp(request.start_version), commit_ts: Timestamp(request.commit_version) };
     let result = if !keys.is_empty() {
-        executor.resolve_keys(&context, one, keys).await
+        executor.resolve_named(&context, one, keys).await
     } else if request.txn_infos.is_empty() {
         executor.resolve_region(&context, one, |_| true).await
     } else {

@@ -323,6 +323,16 @@ fn a_step_that_outlives_its_record_closes_no_region() {
     tested("nokv/tests/operating/standby_node.rs", "a_mark_that_the_record_does_not_call_for_is_fenced");
 }
 
+/// The Go client met a pessimistic lock that named a former primary, and rolled the key back after its commit.
+#[test]
+fn the_rollback_of_a_key_loses_no_commit() {
+    passes(203999, scenario("sites_restore"), 3);
+    tested(
+        "nokv/tests/operating/commit_order.rs",
+        "the_rollback_of_a_key_for_a_stale_lock_leaves_its_transaction_whole",
+    );
+}
+
 /// Every initial copy takes longer than the primary holds its garbage collection.
 #[test]
 fn a_longer_hold_lets_the_initial_copy_end() {

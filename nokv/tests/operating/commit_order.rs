@@ -542,8 +542,8 @@ async fn the_rollback_of_a_key_for_a_stale_lock_leaves_its_transaction_whole() {
 async fn a_rollback_mark_on_a_former_primary_is_no_outcome_to_remember() {
     let dir = TempDir::new().unwrap();
     let (node, go) = two_regions(&dir).await;
-    let endpoint = Channel::from_shared(format!("http://{}", node.address)).unwrap().user_agent("grpc-go/1").unwrap();
-    let (mut tikv, (start_ts, now)) = (TikvClient::new(endpoint.connect().await.unwrap()), go.timestamps().await);
+    let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let (start_ts, now) = go.timestamps().await;
     for (resolving_pessimistic_lock, action) in [
         (false, kvrpcpb::Action::LockNotExistRollback),
         (true, kvrpcpb::Action::LockNotExistDoNothing),

@@ -175,6 +175,11 @@ impl CheckTxnStatus {
                 answer(batch, TxnStatus::RolledBack, StatusAction::None)
             }
             TxnRecord::Committed(at) => answer(batch, TxnStatus::Committed(at), StatusAction::None),
+            // Clients that know no pessimistic locks leave rollback marks on former primaries. With no action,
+            // client-go would remember the whole transaction as rolled back.
+            TxnRecord::RolledBack if self.resolving_pessimistic_lock => {
+                answer(batch, TxnStatus::RolledBack, StatusAction::LockNotExistDoNothing)
+            }
             TxnRecord::RolledBack => answer(batch, TxnStatus::RolledBack, StatusAction::None),
             TxnRecord::None if self.rollback_if_not_exist && self.resolving_pessimistic_lock => {
                 answer(batch, TxnStatus::RolledBack, StatusAction::LockNotExistDoNothing)

@@ -31,16 +31,7 @@ impl<E: Engine> Authorized<'_, E> {
         {
             return Box::pin(self.write(context, &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
         }
-        let mut reply = self.write(context, command).await?;
-        // Clients that know no pessimistic locks leave rollback marks on former primaries. With no action, client-go
-        // would remember the whole transaction as rolled back.
-        if let Ok(CheckTxnStatusReply { status: TxnStatus::RolledBack, action: action @ StatusAction::None }) =
-            &mut reply
-            && command.resolving_pessimistic_lock
-            && self.caller.is_foreign()
-        {
-            *action = StatusAction::LockNotExistDoNothing;
-        }
+        let reply = self.write(context, command).await?;
         if let Ok(CheckTxnStatusReply { status: TxnStatus::Alive(lock), .. }) = &reply
             && self.decides_for_caller(lock, command.current_ts)
         {

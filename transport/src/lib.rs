@@ -114,3 +114,7 @@ pub use rate::Rate;
 pub use recipient::Recipient;
 pub use seldom::Seldom;
 pub use snapshot::{OutgoingSnapshot, SnapshotReport, SnapshotSink, SnapshotSource};
+
+/// In the trailers of a stream of requests that a store has ended: those without a response were not executed.
+#[doc(hidden)]
+pub const DRAINED_TRAILER: &str = "nokv-drained";

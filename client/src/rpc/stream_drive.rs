@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_transport::tls::Tls;
-use nokv_transport::{Recipient, buffered};
+use nokv_transport::{DRAINED_TRAILER, Recipient, buffered};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
@@ -19,6 +19,8 @@ use crate::rpc::RpcError;
 const UNSERVED_PAUSE: Duration = Duration::from_secs(60);
 /// Maximum size of a reply's frame beyond its largest response.
 const FRAME_ROOM_BYTES: usize = 2 << 20;
+
+const CLOSED: &str = "the store closed the stream";
 
 /// Driver of a stream.
 #[derive(Clone, Debug)]
@@ -45,6 +47,8 @@ enum End {
     Unserved,
     /// It was open, or may have been; `answered` = a reply came back over it.
     Lost { reason: String, answered: bool },
+    /// The store has ended it after answering all that it had read.
+    Drained { answered: bool },
 }
 
 impl Driver {
@@ -56,8 +60,17 @@ impl Driver {
             let (why, pause) = match self.one_stream(&link).await {
                 End::Unreachable(reason) => (Lost::Failed(RpcError::Unreachable(reason)), self.pause(failures)),
                 End::Unserved => (Lost::Unserved, UNSERVED_PAUSE),
+                End::Drained { answered } => {
+                    let unread = RpcError::Unreachable(CLOSED.to_owned());
+                    link.lose(unread.clone());
+                    if answered {
+                        failures = 0;
+                        continue;
+                    }
+                    (Lost::Failed(unread), self.pause(failures))
+                }
                 End::Lost { reason, answered } => {
-                    link.lose(&reason);
+                    link.lose(RpcError::Disconnected(reason.clone()));
                     if answered {
                         failures = 0;
                         continue;
@@ -95,7 +108,10 @@ impl Driver {
         loop {
             let handed = match answers.message().await {
                 Ok(Some(frame)) => link.answer(frame),
-                Ok(None) => Err("the store closed the stream".to_owned()),
+                Ok(None) => match answers.trailers().await {
+                    Ok(Some(trailers)) if trailers.contains_key(DRAINED_TRAILER) => return End::Drained { answered },
+                    _ => Err(CLOSED.to_owned()),
+                },
                 Err(status) => Err(failure(&status)),
             };
             match handed {

@@ -214,8 +214,8 @@ impl Link {
         Ok(())
     }
 
-    /// Ends the stream. Requests that it had taken may have been executed; queued ones wait for the next one.
-    pub(crate) fn lose(&self, reason: &str) {
+    /// Ends the stream. Requests that it had taken fail with `error`; queued ones wait for the next one.
+    pub(crate) fn lose(&self, error: RpcError) {
         let (lost, waker) = {
             let mut state = self.state.lock();
             state.life += 1;
@@ -223,7 +223,7 @@ impl Link {
         };
         // Its own half ends as well, or its connection would be kept for it.
         waker.into_iter().for_each(Waker::wake);
-        fail(lost.into_values(), &Lost::Failed(RpcError::Disconnected(reason.to_owned())));
+        fail(lost.into_values(), &Lost::Failed(error));
     }
 
     /// Refuses requests while no stream can be opened: no queued one was executed, and further ones get this error at

@@ -141,7 +141,7 @@ impl Drop for Store {
     fn drop(&mut self) {
         for (link, task) in &self.streams {
             task.abort();
-            link.lose(STOPPED);
+            link.lose(RpcError::Disconnected(STOPPED.to_owned()));
         }
     }
 }

@@ -172,6 +172,21 @@ async fn a_lost_stream_leaves_its_requests_unknown_and_the_next_request_opens_an
 }
 
 #[tokio::test]
+async fn a_request_that_a_drained_stream_left_unanswered_was_not_executed() {
+    let (at, mut streams) = store("127.0.0.1:0").await;
+    let (rpc, at) = (StreamRpc::default(), at.to_string());
+    let (unread, _stream) = tokio::join!(rpc.raw_put(&at, RawPutRequest::default()), async {
+        let (mut stream, mut drained) = (streams.recv().await.unwrap(), Status::ok(""));
+        stream.answer(vec![(u64::MAX, found("nobody"))]);
+        stream.frame().await;
+        drained.metadata_mut().insert(nokv_transport::DRAINED_TRAILER, 1.into());
+        stream.answers.send(Err(drained)).unwrap();
+        stream
+    });
+    assert!(!unread.unwrap_err().may_have_run());
+}
+
+#[tokio::test]
 async fn a_store_that_is_down_is_unreachable_until_it_is_back() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap().to_string();

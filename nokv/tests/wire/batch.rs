@@ -337,6 +337,7 @@ async fn a_store_that_stops_ends_its_streams() {
     // Waits for everything to end; the stream is still open at our side.
     rig.stop().await;
     assert_eq!(batches.answers.message().await.unwrap(), None);
+    assert!(batches.answers.trailers().await.unwrap().unwrap().contains_key(nokv_transport::DRAINED_TRAILER));
 }
 
 #[tokio::test]

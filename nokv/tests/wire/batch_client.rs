@@ -7,8 +7,9 @@ use std::time::Duration;
 use nokv_client::{
     Client, Error, InvalidInput, Located, Options, Rpc, RpcError, ScanRange, StaticDirectory, StreamRpc, Topology,
 };
+use nokv_engine::{Cf, Engine as _};
 use nokv_percolator::Key;
-use nokv_proto::kvrpcpb::RawGetRequest;
+use nokv_proto::kvrpcpb::{RawGetRequest, RawPutRequest};
 use nokv_proto::tinykvpb::{CheckTxnStatusRequest, PrewriteRequest};
 use nokv_server::executor::ExecutorOptions;
 use nokv_server::response_memory::ResponseMemory;
@@ -109,6 +110,38 @@ async fn a_scan_that_is_too_large_is_asked_for_in_parts() {
     assert!(pairs.len() == 6 && pairs.iter().all(|(_, found)| found == &value));
     drop(client);
     rig.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_a_stopping_store_left_unread_has_no_effect() {
+    for _ in 0..10 {
+        let rig = Rig::start().await;
+        let (rpc, at, engine) = (StreamRpc::default(), rig.address.to_string(), rig.engine());
+        let has = |name: &str| engine.get(Cf::Raw, name.as_bytes()).unwrap().is_some();
+        let is_busy = tokio::sync::Notify::new();
+        let write_until_it_fails = async |writer: u32| {
+            for number in 0..100_000 {
+                let name = format!("a{writer}.{number}");
+                let put = RawPutRequest { context: Some(context(1)), key: key(&name), ..Default::default() };
+                if let Err(error) = rpc.raw_put(&at, put).await {
+                    return (name, error);
+                }
+                assert!(has(&name));
+                if number == writer {
+                    is_busy.notify_one();
+                }
+            }
+            panic!("the store does not stop");
+        };
+        let writers = futures_util::future::join_all((3..67).map(write_until_it_fails));
+        let (failures, ()) = tokio::join!(writers, async {
+            is_busy.notified().await;
+            rig.stop().await;
+        });
+        for (name, error) in failures {
+            assert!(error.may_have_run() || !has(&name), "{name}: {error}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -138,6 +138,10 @@ impl Rig {
         self.raftstore.cluster_version().assume(nokv_proto::version::Version::CURRENT);
     }
 
+    pub fn engine(&self) -> MemoryEngine {
+        self.raftstore.engine().clone()
+    }
+
     /// Ends it, and with it every thread.
     pub async fn stop(self) {
         drop(self.client);

@@ -151,6 +151,13 @@ impl<E: Engine> fmt::Debug for TikvService<E> {
 
 type Frame = Result<BatchCommandsResponse, Status>;
 
+/// A successful end which says that every request that was read has been answered.
+fn drained() -> Status {
+    let mut status = Status::ok("");
+    status.metadata_mut().insert(nokv_transport::DRAINED_TRAILER, 1.into());
+    status
+}
+
 /// Does a stream's work until there is no more, or nobody to take it.
 async fn drive<I, S, F>(
     mut work: StreamWork<I, S, F>,
@@ -190,6 +197,9 @@ async fn drive<I, S, F>(
             }
         }
         if work.is_over() {
+            if stopping && ready!(frames.poll_ready(cx)).is_ok() {
+                let _ = frames.start_send(Err(drained()));
+            }
             return Poll::Ready(());
         }
         if work.can_begin() {

@@ -29,8 +29,8 @@ pub enum Error {
         reason: AbortReason,
     },
 
-    /// The write may or may not have taken effect, and the deadline passed before that could be determined. It is
-    /// neither a success nor a failure. Never simply repeat a write that is not idempotent.
+    /// The write may or may not have taken effect, and the deadline passed before that could be determined, or it is
+    /// a raw write. It is neither a success nor a failure. Never simply repeat a write that is not idempotent.
     ///
     /// Read the keys in a new transaction to find out. A write that is visible is final. A missing one may still be
     /// applied while a request is in flight: commit a transaction that writes or locks one of the keys

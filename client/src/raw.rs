@@ -27,8 +27,7 @@ impl Client {
 
     /// Sets a raw key.
     ///
-    /// A request whose response is lost is resent, so this value may reappear once after a concurrent write of the same
-    /// key.
+    /// It takes effect at most once: a request whose response is lost is not sent again.
     ///
     /// # Errors
     /// [`Error::Undetermined`] if it may have been written; otherwise as [`Client::raw_get`].
@@ -91,7 +90,7 @@ impl Client {
     async fn raw_write<C: Call>(&self, operation: &'static str, key: &[u8], call: &C) -> Result<(Route, C::Response)> {
         let mut budget: Budget = self.budget(operation);
         let outcome = self.call(key, call, &mut budget).await;
-        outcome.map_err(|error| match budget.may_have_run() {
+        outcome.map_err(|error| match budget.may_have_run() && !error.is_undetermined() {
             true => Error::Undetermined { operation, start_ts: None, last: error.to_string() },
             false => error,
         })

@@ -2,6 +2,7 @@
 //! are calls of their own or many on a stream; timestamps come from the configured server.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -79,7 +80,7 @@ impl Nokv {
     async fn once(&self, operation: &Operation) -> nokv_client::Result<()> {
         let client = &self.client;
         match operation {
-            Operation::RawPut(key, value) => client.raw_put(key, value.clone()).await,
+            Operation::RawPut(key, value) => self.raw_put(key, value).await,
             Operation::RawGet(key) => client.raw_get(key).await.map(drop),
             Operation::Get(key) => client.get(key).await.map(drop),
             Operation::GetAt(key) | Operation::StaleGet(key) => client.get_at(key, self.run_ts).await.map(drop),
@@ -101,6 +102,18 @@ impl Nokv {
             }
             Operation::Transfer { from, to, checked, isolation } => {
                 self.transfer(from, to, checked.as_ref(), *isolation).await
+            }
+        }
+    }
+
+    /// Repeats a put whose outcome is unknown, because no workload depends on which value stays.
+    async fn raw_put(&self, key: &Bytes, value: &Bytes) -> nokv_client::Result<()> {
+        let mut first_failure = None;
+        loop {
+            match self.client.raw_put(key, value.clone()).await {
+                Err(Error::Undetermined { .. })
+                    if first_failure.get_or_insert_with(Instant::now).elapsed() < self.client.deadline() => {}
+                outcome => return outcome,
             }
         }
     }
@@ -154,7 +167,7 @@ impl Target for Nokv {
                 return self.write(&pairs).await.map_err(|error| error.to_string());
             }
             let at_once = load_concurrency(&pairs);
-            let puts = stream::iter(pairs).map(|(key, value)| self.client.raw_put(key, value));
+            let puts = stream::iter(pairs).map(|(key, value)| async move { self.raw_put(&key, &value).await });
             puts.buffer_unordered(at_once).try_collect().await.map_err(|error| error.to_string())
         }
         .boxed()

@@ -157,6 +157,7 @@ impl Call for ReverseScan {
     type Response = kvrpcpb::ScanResponse;
 
     const NAMES_HISTORY: bool = true;
+    const IS_REPEATABLE: bool = true;
 
     fn with_context(self, context: kvrpcpb::Context) -> Self {
         ReverseScan(self.0.with_context(context))

@@ -18,7 +18,7 @@ use super::leader_watch::LATE;
 use super::router::{Route, Verdict};
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::failpoints::KEEP_WRONG_CONNECTION;
+use crate::failpoints::{KEEP_WRONG_CONNECTION, REPEAT_RAW_WRITES};
 use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::rpc::RpcError;
@@ -38,7 +38,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] or [`Error::InvalidInput`] if the store refuses for
-    /// good. The budget knows if any try may have been executed.
+    /// good; [`Error::Undetermined`] if the call is not repeatable. The budget knows if any try may have been executed.
     pub(crate) async fn attempt<C: Call>(
         &self,
         route: &Route,
@@ -69,9 +69,12 @@ impl Client {
                 }
                 Some(error) => {
                     budget.note(route.describe(&error));
-                    match nokv_history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
-                        true => Box::pin(self.history_refused(route, nokv_history, budget)).await?,
-                        false => self.region_failed(route, *error, budget.elapsed()),
+                    if nokv_history != 0 && code_of(&error.message) == Some(ErrorCode::HistoryEnded) {
+                        Box::pin(self.history_refused(route, nokv_history, budget)).await?
+                    } else if C::IS_REPEATABLE {
+                        self.region_failed(route, *error, budget.elapsed())
+                    } else {
+                        self.write_failed(route, *error, budget.elapsed())
                     }
                 }
             },
@@ -92,20 +95,16 @@ impl Client {
                 self.rpc_failed(route, error)
             }
         };
+        let (Verdict::Again { may_have_run, .. } | Verdict::Final { may_have_run, .. }) = verdict;
+        if may_have_run {
+            budget.note_may_have_run();
+        }
         match verdict {
-            Verdict::Again { wait, at_least, may_have_run } => {
-                if may_have_run {
-                    budget.note_may_have_run();
-                }
-                budget.back_off(wait, at_least).await?;
-                Ok(None)
+            Verdict::Final { error, .. } => Err(error),
+            _ if may_have_run && !C::IS_REPEATABLE && !failpoint::is_on(REPEAT_RAW_WRITES) => {
+                Err(budget.undetermined())
             }
-            Verdict::Final { error, may_have_run } => {
-                if may_have_run {
-                    budget.note_may_have_run();
-                }
-                Err(error)
-            }
+            Verdict::Again { wait, at_least, .. } => budget.back_off(wait, at_least).await.map(|()| None),
         }
     }
 
@@ -128,6 +127,15 @@ impl Client {
             self.forget_lost_regions();
         }
         self.inner.router.region_failed(route, error)
+    }
+
+    /// The same for a write that is not repeatable. It is a single proposal, so only two errors leave its outcome open.
+    fn write_failed(&self, route: &Route, error: errorpb::Error, tried_for: Duration) -> Verdict {
+        let may_have_run = error.stale_command.is_some() || error.undetermined_result.is_some();
+        match self.region_failed(route, error, tried_for) {
+            Verdict::Again { wait, at_least, .. } => Verdict::Again { wait, at_least, may_have_run },
+            verdict @ Verdict::Final { .. } => verdict,
+        }
     }
 
     /// Looks for a new history: old disks bring older epochs back, which the cache rejects. One task asks for all

@@ -217,6 +217,11 @@ impl Budget {
         Error::Unavailable { operation: self.operation, waited: self.elapsed(), last: self.last() }
     }
 
+    /// The error of a write outside of transactions that may have been executed.
+    pub(crate) fn undetermined(&self) -> Error {
+        Error::Undetermined { operation: self.operation, start_ts: None, last: self.last() }
+    }
+
     /// The last error.
     pub(crate) fn last(&self) -> String {
         self.last.clone().unwrap_or_else(|| "deadline exceeded before a response arrived".to_owned())

@@ -14,6 +14,9 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
     /// True if it reads or writes for the caller. What finishes a transaction is sent in any history.
     const NAMES_HISTORY: bool;
 
+    /// False if a second execution could undo another write. It is then not sent again after an unknown outcome.
+    const IS_REPEATABLE: bool;
+
     /// Sets region, epoch and peer. The context's lists of locks, its task id and its source stay.
     fn with_context(self, context: kvrpcpb::Context) -> Self;
 
@@ -29,13 +32,20 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
 
 macro_rules! call {
     ($request:ty, $response:ty, $method:ident) => {
-        call!($request, $response, $method, names_history = false);
+        call!($request, $response, $method, false, true);
     };
-    ($request:ty, $response:ty, $method:ident, names_history = $names_history:expr) => {
+    ($request:ty, $response:ty, $method:ident, names_history = true) => {
+        call!($request, $response, $method, true, true);
+    };
+    ($request:ty, $response:ty, $method:ident, is_repeatable = false) => {
+        call!($request, $response, $method, false, false);
+    };
+    ($request:ty, $response:ty, $method:ident, $names_history:literal, $is_repeatable:literal) => {
         impl Call for $request {
             type Response = $response;
 
             const NAMES_HISTORY: bool = $names_history;
+            const IS_REPEATABLE: bool = $is_repeatable;
 
             fn with_context(mut self, context: kvrpcpb::Context) -> Self {
                 let kvrpcpb::Context { resolved_locks, committed_locks, task_id, request_source, .. } =
@@ -75,7 +85,7 @@ call!(kvrpcpb::ResolveLockRequest, kvrpcpb::ResolveLockResponse, kv_resolve_lock
 call!(kvrpcpb::ScanLockRequest, kvrpcpb::ScanLockResponse, kv_scan_lock);
 call!(kvrpcpb::GcRequest, kvrpcpb::GcResponse, kv_gc);
 call!(kvrpcpb::RawGetRequest, kvrpcpb::RawGetResponse, raw_get);
-call!(kvrpcpb::RawPutRequest, kvrpcpb::RawPutResponse, raw_put);
-call!(kvrpcpb::RawDeleteRequest, kvrpcpb::RawDeleteResponse, raw_delete);
+call!(kvrpcpb::RawPutRequest, kvrpcpb::RawPutResponse, raw_put, is_repeatable = false);
+call!(kvrpcpb::RawDeleteRequest, kvrpcpb::RawDeleteResponse, raw_delete, is_repeatable = false);
 call!(tinykvpb::RawScanRequest, tinykvpb::RawScanResponse, raw_scan);
 call!(nokvpb::StandbyStepRequest, nokvpb::StandbyStepResponse, standby_step);

@@ -38,6 +38,8 @@ pub mod failpoints {
     pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
     /// A connection is kept after another store has answered on it.
     pub const KEEP_WRONG_CONNECTION: &str = "client: keep a connection to the wrong store";
+    /// A raw write is sent again after an unknown outcome.
+    pub const REPEAT_RAW_WRITES: &str = "client: repeat raw writes";
     /// Each timeout begins a search for placement's leader, and a new connection.
     pub const FORGET_SLOW_LEADER: &str = "client: forget a slow leader of placement";
     /// Only single keys are validated.

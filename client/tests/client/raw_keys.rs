@@ -1,7 +1,16 @@
 //! Raw keys: as they are in the byte space of the regions, apart from transactional data.
 //! They have no transaction that could show what became of a write, so a lost answer is undetermined.
 
-use nokv_client::{Error, ScanRange};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use nokv_client::failpoints::REPEAT_RAW_WRITES;
+use nokv_client::{Client, Error, ScanRange};
+use nokv_engine::failpoint;
+use nokv_proto::errorpb;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::faults::{Effect, Fault};
@@ -53,13 +62,76 @@ async fn a_raw_write_that_may_have_happened_is_undetermined() {
     let cluster = Cluster::new();
     let client = cluster.client();
     cluster.fail(Fault::once("RawPut", Effect::LoseReply));
-    client.raw_put("apple", "1").await.unwrap();
-    cluster.fail(Fault::always("RawPut", Effect::LoseReply));
     let error = client.raw_put("apple", "2").await.unwrap_err();
     assert!(matches!(error, Error::Undetermined { operation: "raw put", start_ts: None, .. }), "{error}");
     assert_eq!(client.raw_get("apple").await.unwrap().unwrap(), "2");
-    cluster.state.lock().faults.clear();
+    cluster.fail(Fault::once("RawDelete", Effect::LoseReply));
+    assert!(client.raw_delete("apple").await.unwrap_err().is_undetermined());
     cluster.state.lock().down.extend([1, 2, 3]);
     let error = client.raw_put("apple", "3").await.unwrap_err();
     assert!(matches!(error, Error::Unavailable { .. }), "it never left: {error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raw_write_is_sent_again_only_after_a_refusal() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    let none = errorpb::Error::default;
+    for (error, is_refusal) in [
+        (errorpb::Error { not_leader: Some(Default::default()), ..none() }, true),
+        (errorpb::Error { region_not_found: Some(Default::default()), ..none() }, true),
+        (errorpb::Error { server_is_busy: Some(Default::default()), ..none() }, true),
+        (errorpb::Error { stale_command: Some(Default::default()), ..none() }, false),
+        (errorpb::Error { undetermined_result: Some(Default::default()), ..none() }, false),
+    ] {
+        cluster.fail(Fault::once("RawPut", Effect::RegionError(Box::new(error.clone()))));
+        let outcome = client.raw_put("apple", "1").await.map_err(|error| error.is_undetermined());
+        assert_eq!(outcome, if is_refusal { Ok(()) } else { Err(true) }, "{error:?}");
+    }
+}
+
+/// Writes distinct values to one key, while some requests and responses are lost or late.
+async fn write_through_faults(cluster: &Cluster, client: Client, seed: u64) {
+    let mut random = StdRng::seed_from_u64(seed);
+    for number in 0..10 {
+        let pause = Duration::from_millis(random.random_range(2..40));
+        let effects = [Effect::LoseRequest, Effect::LoseReply, Effect::Late(pause * 3)];
+        if let Some(effect) = effects.into_iter().nth(random.random_range(0..6)) {
+            cluster.fail(Fault::once("RawPut", effect));
+        }
+        if let Err(error) = client.raw_put("apple", format!("{seed}.{number}")).await {
+            assert!(error.is_undetermined(), "{error}");
+        }
+        sleep(pause).await;
+    }
+}
+
+/// The number of seeds in which a reader of two writers' key sees a value return after it was overwritten.
+async fn values_that_return() -> usize {
+    let mut failed = 0;
+    for seed in 0..20 {
+        let cluster = Cluster::new();
+        let [one, other] = [0, 1].map(|it| write_through_faults(&cluster, cluster.client(), seed * 2 + it));
+        let (reader, mut seen) = (cluster.client(), Vec::new());
+        let read = async {
+            loop {
+                seen.push(reader.raw_get("apple").await.unwrap());
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! { biased; _ = async { tokio::join!(one, other) } => {}, _ = read => {} }
+        seen.dedup();
+        assert!(seen.len() > 5, "seed {seed}: {seen:?}");
+        failed += usize::from(BTreeSet::from_iter(&seen).len() < seen.len());
+    }
+    failed
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raw_write_takes_effect_at_most_once() {
+    assert_eq!(values_that_return().await, 0);
+    failpoint::set(Some(REPEAT_RAW_WRITES));
+    let planted = values_that_return().await;
+    failpoint::set(None);
+    assert!(planted > 0);
 }

@@ -116,9 +116,9 @@ async fn a_slow_answer_arrives_within_a_long_deadline_and_is_requested_once_by_a
 async fn a_large_write_is_not_sent_again_while_it_is_on_its_way() {
     let cluster = Cluster::new();
     let client = cluster.client();
-    cluster.fail(Fault::once("RawPut", Effect::Swallow));
+    cluster.fail(Fault::once("KvPrewrite", Effect::Swallow));
     let began = Instant::now();
-    client.raw_put("apple", vec![7; 1 << 20]).await.unwrap();
+    client.put("apple", vec![7; 1 << 20]).await.unwrap();
     let options = Options::default();
     assert!(began.elapsed() >= options.request_timeout + options.request_timeout_per_mib);
 }

@@ -73,7 +73,11 @@ impl Backups {
         let mut random = Random::new(workloads.world.options.seed, "backups");
         let (client, _) = connect(&workloads.world, CLIENT, &mut random);
         for key in RAW_KEYS {
-            client.raw_put(key, "raw").await.map_err(|error| error.to_string())?;
+            while let Err(error) = client.raw_put(key, "raw").await {
+                if !error.is_undetermined() {
+                    return Err(error.to_string());
+                }
+            }
         }
         Ok(Some(Self(tokio::spawn(run(workloads.clone(), client, random)))))
     }

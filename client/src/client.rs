@@ -166,6 +166,13 @@ impl Client {
         Client { export_ts: now, ..self.clone() }
     }
 
+    /// Returns a clone that can read a fenced cluster, as an export can.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn past_fence(&self) -> Self {
+        self.for_export(Timestamp::MAX)
+    }
+
     /// The isolation level of its transactions. Default [`Isolation::Snapshot`].
     pub fn isolation(&self) -> Isolation {
         self.isolation

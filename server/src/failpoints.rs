@@ -8,3 +8,6 @@ pub const KEEP_OLD_MARKS: &str = "histories: keep the marks of an old disk";
 
 /// A store serves before it knows whether its disk is an old copy.
 pub const SERVE_BEFORE_RECEIPT: &str = "histories: serve before the receipt is checked";
+
+/// A former primary serves reads after it is fenced.
+pub const READ_WHILE_FENCED: &str = "histories: serve reads while fenced";

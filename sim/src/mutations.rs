@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 156] = [
+pub const MUTATIONS: [Mutation; 157] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -190,6 +190,7 @@ pub const MUTATIONS: [Mutation; 156] = [
     mutation(nokv_client::failpoints::KEEP_IDS_ACROSS_HISTORIES, "operator", 500),
     mutation(nokv_client::failpoints::FEED_IGNORES_HISTORY, "operator", 500),
     mutation(nokv_server::failpoints::SERVE_BEFORE_RECEIPT, "operator", 500),
+    mutation(nokv_server::failpoints::READ_WHILE_FENCED, "operator", 500),
     mutation(nokv_server::failpoints::KEEP_OLD_MARKS, "operator", 1_500),
     mutation(nokv_server::failpoints::COMMIT_ACROSS_LOSS, "operator", 500),
 ];

@@ -1,4 +1,4 @@
-//! Fencing a former primary: it drains as for a switchover, so it serves reads, refuses writes and loses nothing.
+//! Fencing a former primary: it drains as for a switchover, so it loses nothing. Its stores also refuse reads.
 //! [`Site::stop`] lifts the fence.
 
 use nokv_percolator::failpoint;

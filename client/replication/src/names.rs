@@ -55,7 +55,7 @@ impl<'a> Names<'a> {
         if self.loaded.insert(space.account) {
             let directory = Space { kind: Kind::Directory, id: SpaceId(0), ..space };
             let (start, end) = directory.range([Kind::Space as u8]..[Kind::Account as u8 + 1]);
-            let pairs = self.site.client().scan(ScanRange { start, end }, usize::MAX).await;
+            let pairs = self.site.client().past_fence().scan(ScanRange { start, end }, usize::MAX).await;
             let pairs = pairs.map_err(|error| self.site.error(error))?;
             self.records.extend(pairs.into_iter().filter_map(|pair| Some((named(&pair)?.0, pair))));
         }

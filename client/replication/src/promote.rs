@@ -53,7 +53,7 @@ impl Failover {
 pub struct Promoted {
     /// The cluster has every transaction up to this timestamp.
     pub complete_to: Timestamp,
-    /// `Ok` if the former primary refuses writes; otherwise why it may not.
+    /// `Ok` if the former primary is fenced; otherwise why it may not be.
     pub fence: Result<()>,
 }
 

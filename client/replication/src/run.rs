@@ -48,7 +48,7 @@ pub enum Event {
     FellBehind,
     /// A start, switchover, promotion, rejoin or recovery is running, or was interrupted and has to be repeated.
     Waiting,
-    /// The standby was promoted, and its former primary now refuses writes.
+    /// The standby was promoted, and its former primary now refuses reads and writes.
     Fenced {
         /// The name of the former primary's site.
         site: String,

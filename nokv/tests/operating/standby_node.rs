@@ -6,12 +6,13 @@ use std::net::TcpStream;
 
 use nokv_client::Timestamp;
 use nokv_proto::nokvpb::replication_client::ReplicationClient;
-use nokv_proto::nokvpb::replication_record::Role;
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_client::StandbyClient;
 use nokv_proto::nokvpb::standby_step_request::{State, Step};
 use nokv_proto::nokvpb::{
     ChangeReplicationRequest, GetReplicationRequest, ReplicationRecord, StandbyChange, StandbyStepRequest,
 };
+use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_proto::{kvrpcpb, pdpb};
 use tempfile::TempDir;
 
@@ -29,11 +30,15 @@ async fn change(node: &Node, edit: impl FnOnce(&mut ReplicationRecord)) -> (u64,
     (changed.cluster_id, changed.record.unwrap())
 }
 
-/// Runs a step in the only region. Returns false if it is fenced.
-async fn try_step(node: &Node, request: StandbyStepRequest) -> bool {
+async fn only_region(node: &Node) -> kvrpcpb::Context {
     let lookup = pdpb::GetRegionRequest::default();
     let region_id = node.pd().await.get_region(lookup).await.unwrap().into_inner().region.unwrap().id;
-    let request = StandbyStepRequest { context: Some(kvrpcpb::Context { region_id, ..Default::default() }), ..request };
+    kvrpcpb::Context { region_id, ..Default::default() }
+}
+
+/// Runs a step in the only region. Returns false if it is fenced.
+async fn try_step(node: &Node, request: StandbyStepRequest) -> bool {
+    let request = StandbyStepRequest { context: Some(only_region(node).await), ..request };
     let mut store = StandbyClient::connect(format!("http://{}", node.address)).await.unwrap();
     let response = store.step(request).await.unwrap().into_inner();
     assert!(response.code.is_empty() && response.region_error.is_none(), "{response:?}");
@@ -94,6 +99,39 @@ async fn a_mark_that_the_record_does_not_call_for_is_fenced() {
         assert!(!try_step(&node, request).await, "state {state} at epoch {epoch}");
     }
     assert_eq!((node.run(&["put", "key", "after"]).0, value(&node, "key").as_str()), (0, "after"));
+}
+
+#[tokio::test]
+async fn reads_go_on_during_a_switchover_until_it_becomes_a_fence() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    assert_eq!(node.run(&["put", "key", "before"]).0, 0);
+    for (epoch, fenced) in [(1, false), (2, true)] {
+        let (role, phase) = (Role::Primary.into(), Phase::Draining.into());
+        let edit = |it: &mut ReplicationRecord| (it.role, it.phase, it.epoch, it.fenced) = (role, phase, epoch, fenced);
+        let (cluster_id, state) = (change(&node, edit).await.0, State::Draining.into());
+        step(&node, StandbyStepRequest { cluster_id, step: Step::Mark.into(), state, epoch, ..Default::default() })
+            .await;
+        let (_, out, error) = node.run(&["get", "key"]);
+        assert_eq!((out == "before\n", error.contains("is fenced")), (!fenced, fenced), "{out}{error}");
+
+        // It locks nothing, but would say that the key is missing.
+        let (now, op) = (distinct_timestamp(&node).await, kvrpcpb::Op::PessimisticLock.into());
+        let request = kvrpcpb::PessimisticLockRequest {
+            context: Some(only_region(&node).await),
+            mutations: vec![kvrpcpb::Mutation { op, key: "missing".into(), ..Default::default() }],
+            primary_lock: "missing".into(),
+            start_version: now,
+            for_update_ts: now,
+            lock_ttl: 3_000,
+            return_values: true,
+            lock_only_if_exists: true,
+            ..Default::default()
+        };
+        let mut store = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
+        let response = store.kv_pessimistic_lock(request).await.unwrap().into_inner();
+        assert_eq!((response.region_error.is_some(), response.errors.len()), (fenced, 0), "{response:?}");
+    }
 }
 
 #[tokio::test]

@@ -106,6 +106,35 @@ async fn a_drill_spares_the_primary_and_a_rejoin_saves_what_it_discards() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_fenced_primary_is_read_only_by_an_export() {
+    let (mut east, west) = (Cluster::start(&["--redis", "127.0.0.1:0"]), Cluster::start(&[]));
+    east.client.put("key", "old").await.unwrap();
+    east.client.space("carts").await.unwrap().put("ann", "3").await.unwrap();
+    let replicator = spawn(&east.with(&west, "start"));
+    west.catches_up_with(&east).await;
+    east.client.raw_put("raw", "v").await.unwrap();
+    assert_eq!(json(&west.command("replication promote --accept-loss"))["fenced"], true);
+    ends(&replicator);
+    west.client.put("key", "new").await.unwrap();
+    let reply = redis(&east, "GET key");
+    assert!(reply.starts_with("-READONLY ") && reply.contains("this cluster is fenced"), "{reply}");
+
+    for round in 0..2 {
+        assert_eq!(east.client.get("key").await.unwrap_err().code(), ErrorCode::ReadOnly);
+        assert_eq!(east.client.batch_get(["key", "none"]).await.unwrap_err().code(), ErrorCode::ReadOnly);
+        refuses(&east.command("scan"), "use the new primary");
+        for (name, flags) in [("keys", ""), ("carts", " --space carts")] {
+            let file = east.data.path().join(format!("{name}-{round}.nokv")).display().to_string();
+            assert_eq!(json(&east.command(&format!("export {file}{flags}")))["pairs"], 1);
+        }
+        assert_eq!(east.client.raw_get("raw").await.unwrap().unwrap(), "v", "only this cluster has the raw keys");
+        east.restart_from("node");
+    }
+    does(&east.command("replication stop"));
+    assert_eq!(east.client.get("key").await.unwrap().unwrap(), "old");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_records_of_expiry_sweeps_are_neither_saved_nor_conflicts() {
     let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
     spawn(&east.with(&west, "start")).prints("streaming:");

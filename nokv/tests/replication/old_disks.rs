@@ -137,6 +137,7 @@ async fn a_store_whose_disk_precedes_the_fence_is_fenced_until_that_is_lifted() 
     assert_eq!(json(&west.command("replication promote --accept-loss"))["fenced"], true);
     east.restart_store_from("old");
     for _ in 0..2 {
+        assert_eq!(east.client.get("k").await.unwrap_err().code(), ErrorCode::ReadOnly);
         assert_eq!(east.client.put("k", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
         assert_eq!(east.client.raw_put("raw", "v").await.unwrap_err().code(), ErrorCode::ReadOnly);
         east.restart_from("old");

@@ -66,7 +66,8 @@ codes! {
         "Do not repeat it; check the replication";
     TryAgain, "try_again", "The region is not ready for this membership change or merge", "Retry shortly";
     DiskFull, "disk_full", "The disks of the region's stores are nearly full", "Delete data or add space";
-    ReadOnly, "read_only", "The cluster is a standby, or is being switched over; nothing was written",
+    ReadOnly, "read_only",
+        "The cluster is a standby, is being switched over, or is fenced and refuses reads too; nothing was written",
         "Send the request to the primary cluster";
     StoreIdTaken, "store_id_taken", "The store id belongs to another data directory",
         "Use that directory, or join with an empty one";

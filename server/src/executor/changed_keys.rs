@@ -8,7 +8,7 @@ use nokv_raftstore::{RegionView, RequestContext};
 
 use super::read::clip;
 use super::steps::{Step, Steps};
-use super::{ExecuteError, Executor, RegionScan};
+use super::{ExecuteError, Executor, ReadPurpose, RegionScan};
 
 /// A step ends at the first key behind this many records.
 const STEP_RECORDS: usize = 8_192;
@@ -99,6 +99,7 @@ impl<E: Engine> Executor<E> {
         let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = self.view_of_scan(context, &scan).await?;
+        self.check_unfenced(context, ReadPurpose::Use).await?;
         if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
             return Ok(Err(error));
         }

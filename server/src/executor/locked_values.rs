@@ -83,6 +83,10 @@ impl WriteCommand for LimitedLock<'_> {
         WriteCommand::keys(self.command)
     }
 
+    fn reads(&self) -> bool {
+        true
+    }
+
     fn locks_for(&self) -> Option<Timestamp> {
         Some(self.command.start_ts)
     }

@@ -50,6 +50,7 @@
 //! | `lost_marks.rs` | the standby marks that such a disk lacks |
 //! | `restored_keys.rs` | reads from before a restore or a range deletion; write conflicts with a restore or a loss |
 //! | `standby.rs`, `standby_steps.rs` | what a standby refuses, and where it reads; the steps of a replicator |
+//! | `fenced_reads.rs` | the reads that a former primary refuses |
 //! | `raw.rs`, `raw_batch.rs`, `raw_cas.rs` | raw keys: one or a range, many at once, compare-and-swap |
 //! | `raw_checksum.rs` | a number for a range of them |
 //! | `raw_slots.rs` | the order of compare-and-swap with other raw writes |
@@ -91,6 +92,7 @@ pub(crate) mod disk_check;
 mod erasure;
 mod error;
 mod export;
+mod fenced_reads;
 mod foreign_locks;
 mod forgotten_locks;
 mod gc;
@@ -159,6 +161,7 @@ pub use self::deadlocks::DeadlockDetector;
 pub use self::delete_range::{DoomedRange, RangeKind};
 pub(crate) use self::erasure::delete_all;
 pub use self::error::ExecuteError;
+pub(crate) use self::fenced_reads::ReadPurpose;
 pub use self::gc::{GcTurn, GcTurnResult};
 pub(crate) use self::later_commit::NotCommitted;
 pub(crate) use self::lock_waits::LockRequest;

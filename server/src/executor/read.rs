@@ -11,7 +11,7 @@ use nokv_raftstore::{RegionError, RegionExt, RegionView, RequestContext};
 use super::own_keys::around_own_keys;
 use super::read_timestamps::ReadTag;
 use super::steps::{Step, Steps};
-use super::{ExecuteError, Executor};
+use super::{ExecuteError, Executor, ReadPurpose};
 use crate::response_memory::Growing;
 use crate::statistics::KeyKind;
 
@@ -106,7 +106,7 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn get(&self, context: &RequestContext, command: &Get) -> Result<Reply<Option<Found>>, ExecuteError> {
-        self.get_tagged(context, command, ReadTag::default()).await
+        self.get_tagged(context, command, ReadTag::default(), ReadPurpose::Use).await
     }
 
     pub(crate) async fn get_tagged(
@@ -114,6 +114,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &Get,
         tag: ReadTag,
+        purpose: ReadPurpose,
     ) -> Result<Reply<Option<Found>>, ExecuteError> {
         let capped = match self.before_read(context, &command.read).await? {
             Ok(read) => read.map(|read| Box::new(Get { read: *read, ..command.clone() })),
@@ -141,6 +142,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys).await?
             }
         };
+        self.check_unfenced(context, purpose).await?;
         if let Err(error) = self.check_read(&view, command.read.version, |it| it.contains(command.key.as_encoded()))? {
             return Ok(Err(error));
         }
@@ -166,7 +168,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &BatchGet,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        self.batch_get_tagged(context, command, ReadTag::default()).await
+        self.batch_get_tagged(context, command, ReadTag::default(), ReadPurpose::Use).await
     }
 
     pub(crate) async fn batch_get_tagged(
@@ -174,6 +176,7 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         command: &BatchGet,
         tag: ReadTag,
+        purpose: ReadPurpose,
     ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
         let capped = match self.before_read(context, &command.read).await? {
             Ok(read) => read.map(|read| Box::new(BatchGet { read: *read, ..command.clone() })),
@@ -193,6 +196,7 @@ impl<E: Engine> Executor<E> {
                 self.view(context, keys()).await?
             }
         };
+        self.check_unfenced(context, purpose).await?;
         if let Err(error) = self.check_read(&view, command.read.version, |it| keys().any(|key| it.contains(key)))? {
             return Ok(Err(error));
         }
@@ -237,6 +241,7 @@ impl<E: Engine> Executor<E> {
         let mut answer = self.answer().of_scan();
         answer.room().await?;
         let view = self.view_of_scan(context, scan).await?;
+        self.check_unfenced(context, ReadPurpose::of(export_ts)).await?;
         if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
             return Ok(Err(error));
         }

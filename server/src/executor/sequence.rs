@@ -16,7 +16,7 @@ use super::pending_view::PendingView;
 use super::pending_writes::Predecessors;
 use super::restored_keys::RestoredKeys;
 use super::standby::{check_write, pass_mark};
-use super::{Authorized, ExecuteError, Executor, WriteCommand};
+use super::{Authorized, ExecuteError, Executor, ReadPurpose, WriteCommand};
 use crate::statistics::KeyKind;
 
 /// What a proposal holds until its outcome is known; the latches only if it is too large to be a pending write.
@@ -127,6 +127,9 @@ impl<E: Engine> Authorized<'_, E> {
             // Other commands must not wait while this one does.
             drop((in_memory_locks, floor, latches, pass));
             self.confirm(context, &pending).await?;
+            if steps.command().reads() {
+                self.check_unfenced(context, ReadPurpose::Use).await?;
+            }
             self.activity.unchanged(progress);
             drop(charge);
             if let Some(timestamp) = reply_after {

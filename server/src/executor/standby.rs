@@ -26,6 +26,8 @@ pub(super) struct Standby {
     /// The highest epoch of a mark under which the oracle was asked, and the highest timestamp that it gave then.
     resolved: Mutex<(u64, Timestamp)>,
     pub(super) due: DueMarks,
+    /// The highest epoch for which it is known whether the cluster is fenced, and that answer.
+    pub(super) fence: Mutex<(u64, bool)>,
     /// Shared from a step's look at the safe point until its proposal; exclusive for a proposal of garbage collection.
     /// So a repeated change is never written after the deletion that hides it has been collected.
     pub(super) collection: RwLock<()>,

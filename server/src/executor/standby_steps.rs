@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use nokv_client::Client;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_percolator::{Reply, Timestamp};
 use nokv_placement::state::implied_mark;
@@ -58,18 +59,20 @@ impl DueMarks {
     }
 }
 
+/// Asks placement for its record.
+pub(super) async fn replication_record(client: &Client) -> Result<ReplicationRecord, String> {
+    let client = client.with_deadline(RECORD_WAIT_MAX);
+    let asked = client.call_placement("request to placement", |leader| async move {
+        ReplicationClient::new(leader.channel()).get_replication(GetReplicationRequest {}).await
+    });
+    asked.await.map(|it| it.record.unwrap_or_default()).map_err(|error| error.to_string())
+}
+
 impl<E: Engine> Executor<E> {
     /// True if a region may enter `epoch` with `state`.
     pub(crate) async fn is_mark_due(&self, epoch: u64, state: StandbyState) -> Result<bool, RegionError> {
         let Some(client) = self.client() else { return Ok(true) };
-        let record = async {
-            let client = client.with_deadline(RECORD_WAIT_MAX);
-            let asked = client.call_placement("request to placement", |leader| async move {
-                ReplicationClient::new(leader.channel()).get_replication(GetReplicationRequest {}).await
-            });
-            asked.await.map(|it| it.record.unwrap_or_default()).map_err(|error| error.to_string())
-        };
-        self.standby.due.allow((epoch, state), record).await
+        self.standby.due.allow((epoch, state), replication_record(client)).await
     }
 
     /// The leader's view for a step.

@@ -40,6 +40,11 @@ pub trait WriteCommand: Send + Sync {
         false
     }
 
+    /// True if its reply can describe the data although it changes nothing. A fenced cluster refuses it then too.
+    fn reads(&self) -> bool {
+        false
+    }
+
     /// The start timestamp of its transaction, if it takes new locks. A switchover refuses such commands first.
     fn locks_for(&self) -> Option<Timestamp> {
         None

@@ -16,7 +16,7 @@ pub async fn names_of(client: &Client, spaces: &BTreeSet<Space>) -> Result<Vec<S
     if spaces.is_empty() {
         return Ok(Vec::new());
     }
-    let snapshot = client.snapshot().await.map_err(unreadable)?;
+    let snapshot = client.past_fence().snapshot().await.map_err(unreadable)?;
     let parts = spaces.iter().filter(|it| it.account != AccountId::NONE).map(|it| it.account.part());
     let accounts = search(&snapshot, parts.collect()).await?;
     let mut names = search(&snapshot, spaces.clone()).await?;
@@ -54,7 +54,7 @@ async fn search(snapshot: &Snapshot, mut wanted: BTreeSet<Space>) -> Result<Vec<
 }
 
 pub(super) async fn find(client: &Client, target: &Target) -> Result<FindSpaceResponse, Status> {
-    let snapshot = client.snapshot().await.map_err(unreadable)?;
+    let snapshot = client.past_fence().snapshot().await.map_err(unreadable)?;
     let mut own = AccountId::NONE;
     if !target.account.is_empty() {
         let part = read(&snapshot, Directory::ACCOUNTS, Directory::ACCOUNTS.key(&target.account)).await?;

@@ -119,7 +119,8 @@ impl Story {
         }
         self.worlds.push(world.clone());
         let ((client, link), mut tasks) = (connect(&world, 2), JoinSet::new());
-        let gateway = Gateway::new(client.clone(), slog::Logger::root(slog::Discard, slog::o!()));
+        // The model is compared with a cluster also if a replicator fences it meanwhile.
+        let gateway = Gateway::new(client.past_fence(), slog::Logger::root(slog::Discard, slog::o!()));
         let gateway = gateway.with_expiry_interval(random.millis(2_000, 6_000));
         let expiry = gateway.start_expiry();
         tasks.spawn(async move {

@@ -135,6 +135,10 @@ impl Story {
         if if is_drill { outcome.is_ok() && is_open(&primary) && is_fenced } else { outcome == Ok(1) && !is_fenced } {
             return Err(format!("a former primary is fenced, except in a drill: {}", self.peer().name).into());
         }
+        let is_closed = outcome == Ok(1) && self.peer().replication().await?.fenced;
+        if is_closed && self.peer().client.get("closed").await.is_ok() {
+            return Err(format!("a fenced cluster serves no old data: {}", self.peer().name).into());
+        }
         // The applications are waiting.
         self.audit().await?;
         self.write().await

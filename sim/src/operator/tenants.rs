@@ -48,15 +48,16 @@ pub(super) async fn entries(mut range: SpaceRange) -> nokv_client::Result<Pairs>
 }
 
 impl Cluster {
-    /// All pairs of a tenant.
+    /// All pairs of a tenant, also behind a fence.
     pub(super) async fn read(&self, tenant: Tenant) -> Fallible<Pairs> {
+        let client = self.client.past_fence();
         Ok(match tenant {
-            Tenant::Prefix(it) => pairs_below(it, self.client.scan(ScanRange::prefix(it), usize::MAX).await?),
-            Tenant::Raw => pairs_below("", self.client.raw_scan(ScanRange::default(), 100).await?),
+            Tenant::Prefix(it) => pairs_below(it, client.scan(ScanRange::prefix(it), usize::MAX).await?),
+            Tenant::Raw => pairs_below("", client.raw_scan(ScanRange::default(), 100).await?),
             Tenant::Space(name) => {
                 // A program keeps its handle until that fails, or until it drops the space.
                 let kept = self.spaces.borrow_mut().remove(name);
-                let space = if kept.is_some() { kept } else { self.client.existing_space(name).await? };
+                let space = if kept.is_some() { kept } else { client.existing_space(name).await? };
                 let Some(space) = space else { return Ok(Pairs::new()) };
                 let pairs = entries(space.iter()).await?;
                 self.spaces.borrow_mut().extend((!self.is_standby).then_some((name, space)));

@@ -135,9 +135,10 @@ fn describe(event: Event) -> Option<(String, Value)> {
         Event::Waiting => {
             plain("waiting", "waiting: a start, switchover, promotion, rejoin or recovery is in progress")
         }
-        Event::Fenced { site } => {
-            (format!("fenced: the former primary {site} refuses writes"), json!({ "event": "fenced", "site": site }))
-        }
+        Event::Fenced { site } => (
+            format!("fenced: the former primary {site} refuses reads and writes"),
+            json!({ "event": "fenced", "site": site }),
+        ),
         Event::Retrying(error) => {
             let message = errors::plain(&error.to_string()).to_string();
             (

@@ -25,7 +25,7 @@ use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 
 use self::source::{Stop, ViewSource, Work};
-use super::{ExecuteError, Executor, RegionScan};
+use super::{ExecuteError, Executor, ReadPurpose, RegionScan};
 use crate::read_pool::{Admission, Turn};
 use crate::response_memory::{Growing, TooLarge};
 
@@ -144,6 +144,7 @@ impl<E: Engine> Executor<E> {
             check_within(&view.region, &request.ranges)?;
             view
         };
+        self.check_unfenced(context, ReadPurpose::Use).await?;
         if failpoint::is_on(failpoints::IGNORE_SAFE_POINT) {
             return Ok(Ok(view));
         }

@@ -25,7 +25,7 @@ pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) ->
     let mut problem = match (record.role(), record.shown_phase()) {
         _ if record.fenced => {
             return Some(failure(
-                "this cluster is fenced and refuses writes, because its standby was promoted",
+                "this cluster is fenced and refuses reads and writes, because its standby was promoted",
                 "run `nokv replication rejoin`; if the promotion was a mistake, run `nokv replication stop` here",
             ));
         }

@@ -5,7 +5,7 @@
 use nokv_engine::Engine;
 use nokv_percolator::{BatchGet, Get, Key, KeyError, Pair, Timestamp};
 use nokv_proto::kvrpcpb::{
-    BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, OmittedEntries, ScanLockRequest,
+    BatchGetRequest, BatchGetResponse, Context, GetRequest, GetResponse, KvPair, OmittedEntries, ScanLockRequest,
     ScanLockResponse, ScanRequest, ScanResponse,
 };
 use nokv_raftstore::RequestContext;
@@ -16,14 +16,15 @@ use super::answer::{answer, other_history};
 use super::context::{encoded_bound, history_of, read_point, request_context};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, Executor, ReadTag, RegionLocks, RegionScan};
+use crate::executor::{Authorized, Executor, ReadPurpose, ReadTag, RegionLocks, RegionScan};
 
 pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
     let (with_commit_ts, written_after) = (request.need_commit_ts, Timestamp(request.nokv_written_after));
     let tag = ReadTag::of(request.context.as_ref());
-    let history = history_of(request.context.as_ref());
+    let (history, purpose) =
+        (history_of(request.context.as_ref()), ReadPurpose::of(export_ts_of(request.context.as_ref())));
     let (context, command) = get_command(request)?;
-    let result = match executor.get_tagged(&context, &command, tag).await {
+    let result = match executor.get_tagged(&context, &command, tag, purpose).await {
         // In a box, so that other gets pay nothing for it.
         Ok(Ok(None)) if written_after != Timestamp::ZERO => {
             Box::pin(executor.deletion(&context, &command, written_after)).await
@@ -58,7 +59,9 @@ pub(crate) async fn batch_get<E: Engine>(
     let context = request_context(request.context.as_ref())?;
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
-    let result = executor.batch_get_tagged(&context, &command, ReadTag::of(request.context.as_ref())).await;
+    let (tag, purpose) =
+        (ReadTag::of(request.context.as_ref()), ReadPurpose::of(export_ts_of(request.context.as_ref())));
+    let result = executor.batch_get_tagged(&context, &command, tag, purpose).await;
     if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
         return Ok(other_history());
     }
@@ -115,8 +118,7 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
             Err(error) => failed_scan(error),
         });
     }
-    let export_ts = Timestamp(request.context.as_ref().map_or(0, |context| context.nokv_export_ts));
-    let result = executor.scan_visible(&context, &scan, export_ts).await;
+    let result = executor.scan_visible(&context, &scan, export_ts_of(request.context.as_ref())).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(mut pairs) => {
             let omits = request.nokv_omit_unexpired && !scan.key_only && pairs.iter().all(|pair| pair.result.is_ok());
@@ -125,6 +127,10 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
         }
         Err(error) => failed_scan(error),
     })
+}
+
+fn export_ts_of(context: Option<&Context>) -> Timestamp {
+    Timestamp(context.map_or(0, |context| context.nokv_export_ts))
 }
 
 fn failed_scan(error: KeyError) -> ScanResponse {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::select_all;
-use nokv_client::Client;
+use nokv_client::{Client, ErrorCode};
 use nokv_percolator::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -312,7 +313,15 @@ impl Sites {
         let healing = async {
             while is_healed().is_err() {
                 for side in writable {
-                    if let Err(error) = clear_locks(self.world(*side), &self.connect(*side, *side, random).0).await {
+                    let client = self.connect(*side, *side, random).0;
+                    let cleared = match clear_locks(self.world(*side), &client).await {
+                        // A fenced cluster cannot be read, so its locks end as in a rejoin.
+                        Err(error) if error.code() == ErrorCode::ReadOnly => {
+                            client.resolve_locks_of_primaries(&[Bytes::new()]).await
+                        }
+                        cleared => cleared,
+                    };
+                    if let Err(error) = cleared {
                         self.world(*side).note(format_args!("resolving locks: {error}"));
                     }
                 }

@@ -333,6 +333,16 @@ fn the_rollback_of_a_key_loses_no_commit() {
     );
 }
 
+/// A restore removed a deletion while a reader was away, and its feed resolved a timestamp before it said so.
+#[test]
+fn a_feed_of_transactions_resolves_nothing_that_it_lacks() {
+    passes(221484, scenario("operator"), 20);
+    tested(
+        "client/tests/client/paused_feeds.rs",
+        "no_timestamp_is_resolved_between_removed_changes_and_the_event_that_reports_them",
+    );
+}
+
 /// Every initial copy takes longer than the primary holds its garbage collection.
 #[test]
 fn a_longer_hold_lets_the_initial_copy_end() {

@@ -306,12 +306,13 @@ impl Changes {
     /// Takes in what a part has received, and lets the part go on.
     fn take(&mut self, mut part: Part, step: Result<Step>) -> Result<()> {
         self.positions.remove(&part.position());
+        let mut is_past = false;
         if let Ok(Step::Received(response, is_first)) = &step {
             // The timestamp of a range event need not be one that was allocated.
             let commits = response.events.iter().filter(|event| event.start_ts != 0).map(|event| event.commit_ts);
             let newest = commits.fold(response.resolved_ts, u64::max);
             self.continuity.received(newest, *is_first);
-            part.resolve(Timestamp(response.resolved_ts));
+            is_past = part.resolve(Timestamp(response.resolved_ts), *is_first);
         }
         self.follow(part);
         let response = match step? {
@@ -324,12 +325,12 @@ impl Changes {
         for event in response.events {
             let (timestamp, event) = (Timestamp(event.commit_ts), ChangeEvent::decode(event, self.space.as_ref())?);
             match &mut self.transactions {
-                Some(transactions) => transactions.add(timestamp, event)?,
+                Some(transactions) => transactions.add(timestamp, event, is_past)?,
                 None => self.ready.push_back(event),
             }
         }
         let resolved = self.positions.first().map_or(self.resolved, |(resolved, _)| *resolved);
-        if resolved > self.resolved {
+        if resolved > self.resolved && self.transactions.as_ref().is_none_or(|it| it.is_complete_at(resolved)) {
             self.resolved = resolved;
             self.transactions.iter_mut().for_each(|transactions| transactions.release(resolved, &mut self.ready));
             self.ready.push_back(ChangeEvent::Resolved(resolved));

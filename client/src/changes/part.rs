@@ -27,6 +27,8 @@ pub(super) struct Part {
     streams: Arc<Streams>,
     range: ScanRange,
     resolved: Timestamp,
+    /// Its stream has not raised `resolved` yet, so it may still be sending what was committed before it began.
+    is_catching_up: bool,
     stream: Option<(Route, Subscription)>,
 }
 
@@ -44,15 +46,19 @@ enum Failure {
 
 impl Part {
     pub(super) fn new(client: Client, streams: Arc<Streams>, range: ScanRange, from: Timestamp) -> Self {
-        Self { client, streams, range, resolved: from, stream: None }
+        Self { client, streams, range, resolved: from, is_catching_up: true, stream: None }
     }
 
     pub(super) fn position(&self) -> (Timestamp, Bytes) {
         (self.resolved, self.range.start.clone())
     }
 
-    pub(super) fn resolve(&mut self, resolved: Timestamp) {
+    /// Takes in the resolved timestamp of a response. True if its events may be from before its stream began.
+    pub(super) fn resolve(&mut self, resolved: Timestamp, is_first: bool) -> bool {
+        let is_past = is_first || self.is_catching_up;
+        self.is_catching_up = is_past && resolved <= self.resolved;
         self.resolved = self.resolved.max(resolved);
+        is_past
     }
 
     /// Waits for the next response, subscribing again as often as the client's deadline allows.

@@ -18,21 +18,27 @@ pub(super) struct Transactions {
     changes: BTreeMap<(Timestamp, Timestamp, Bytes), Change>,
     /// Events of ranges, each before the transactions above its timestamp.
     ranges: Vec<(Timestamp, ChangeEvent)>,
+    /// The last range event that a stream reported when it began. Changes below it may have been removed unsent.
+    gap_end: Timestamp,
     bytes: usize,
     bytes_max: usize,
 }
 
 impl Transactions {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { changes: BTreeMap::new(), ranges: Vec::new(), bytes: 0, bytes_max }
+        Self { changes: BTreeMap::new(), ranges: Vec::new(), gap_end: Timestamp::ZERO, bytes: 0, bytes_max }
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self::new(self.bytes_max);
     }
 
-    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent) -> Result<()> {
+    /// `is_past`: the event may be from before its stream began.
+    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent, is_past: bool) -> Result<()> {
         let ChangeEvent::Change(change) = event else {
+            if is_past {
+                self.gap_end = self.gap_end.max(timestamp);
+            }
             if !self.ranges.iter().any(|(_, known)| *known == event) {
                 self.ranges.insert(self.ranges.partition_point(|(at, _)| *at <= timestamp), (timestamp, event));
             }
@@ -50,6 +56,11 @@ impl Transactions {
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         }
         Ok(())
+    }
+
+    /// False if the consumer would lack changes at `resolved`, and not yet have the range event that says so.
+    pub(super) fn is_complete_at(&self, resolved: Timestamp) -> bool {
+        resolved >= self.gap_end
     }
 
     /// Moves everything up to `resolved` to `ready`.

@@ -1,5 +1,5 @@
 //! Pauses in a change feed that are not a store's silence: a consumer that waits before a subscription has had its
-//! first response, and a response that needs long on its link.
+//! first response, a response that needs long on its link, and a wait for the event that reports removed changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use nokv_client::{
     ChangeEvent, Changes, Client, FollowRequests, FollowStream, GrpcRpc, Options, Reply, Rpc, ScanRange,
     StaticDirectory, Timestamp,
 };
-use nokv_proto::nokvpb::{FollowResponse, FollowUpdate, SubscribeResponse};
+use nokv_proto::nokvpb::feed_event::Kind;
+use nokv_proto::nokvpb::{FeedEvent, FollowResponse, FollowUpdate, SubscribeResponse};
 use nokv_proto::{kvrpcpb, tinykvpb};
 use prost::Message as _;
 use tokio::net::TcpListener;
@@ -21,8 +22,8 @@ use crate::cluster::Cluster;
 
 const OUTAGE: Duration = Duration::from_secs(60);
 
-/// Streams that are opened before this time stay silent.
-struct Stores(Cluster, Instant);
+/// Streams that are opened before this time stay silent. Later ones send these responses.
+struct Stores(Cluster, Instant, Vec<SubscribeResponse>);
 
 macro_rules! forward {
     ($($call:ident: $request:ty => $response:ty;)*) => {
@@ -51,16 +52,21 @@ impl Rpc for Stores {
         if Instant::now() < self.1 {
             return stream::pending().boxed();
         }
-        let response = Some(SubscribeResponse { resolved_ts: 2, ..Default::default() });
-        let update = move |id| FollowUpdate { id, response: response.clone(), ..Default::default() };
-        requests.map(move |request| Ok(FollowResponse { updates: vec![update(request.id)] })).boxed()
+        let responses = self.2.clone();
+        let update = |id, response| FollowUpdate { id, response: Some(response), ..Default::default() };
+        let updates = move |id| responses.iter().map(|response| update(id, response.clone())).collect();
+        requests.map(move |request| Ok(FollowResponse { updates: updates(request.id) })).boxed()
     }
 }
 
 fn feed() -> Changes {
+    feed_of(OUTAGE, vec![SubscribeResponse { resolved_ts: 2, ..Default::default() }])
+}
+
+fn feed_of(silence: Duration, responses: Vec<SubscribeResponse>) -> Changes {
     let cluster = Cluster::new();
     let directory = Arc::new(StaticDirectory::new(cluster.topology()));
-    let stores = Arc::new(Stores(cluster.clone(), Instant::now() + OUTAGE));
+    let stores = Arc::new(Stores(cluster.clone(), Instant::now() + silence, responses));
     Client::new(stores, Arc::new(cluster), directory, Options::default()).changes(ScanRange::prefix("a"), Timestamp(1))
 }
 
@@ -72,6 +78,31 @@ async fn the_deadline_counts_silent_stores_but_not_a_pause_of_the_consumer() {
     assert!(changes.next().now_or_never().is_none());
     sleep(OUTAGE).await;
     assert!(matches!(changes.next().await.unwrap(), ChangeEvent::Resolved(Timestamp(2))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_timestamp_is_resolved_between_removed_changes_and_the_event_that_reports_them() {
+    let response = |resolved_ts, event: Option<(Kind, u64)>| {
+        let event = event.map(|(kind, commit_ts)| FeedEvent { kind: kind.into(), commit_ts, ..Default::default() });
+        SubscribeResponse { resolved_ts, events: Vec::from_iter(event), ..Default::default() }
+    };
+    for kind in [Kind::Invalidated, Kind::RangeDeleted] {
+        // The first range was deleted before the subscription; the second while it ran, so no change is missing.
+        let (missed, live) = (Some((kind, 10)), Some((Kind::RangeDeleted, 20)));
+        let responses = [(1, None), (5, missed), (9, None), (10, None), (15, live), (20, None)];
+        let responses = responses.map(|(resolved_ts, event)| response(resolved_ts, event)).to_vec();
+        let (mut changes, mut seen) = (feed_of(Duration::ZERO, responses).in_transactions(1 << 20), Vec::new());
+        while seen.last().is_none_or(|last| *last != ("resolved", 20)) {
+            seen.push(match changes.next().await.unwrap() {
+                ChangeEvent::Resolved(at) => ("resolved", at.0),
+                ChangeEvent::Invalidated { timestamp, .. } | ChangeEvent::RangeDeleted { timestamp, .. } => {
+                    ("range", timestamp.0)
+                }
+                other => panic!("{other:?}"),
+            });
+        }
+        assert_eq!(seen, [("range", 10), ("resolved", 10), ("resolved", 15), ("range", 20), ("resolved", 20)]);
+    }
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ use crate::workloads::ledgers::{ACCOUNTS, OPENING};
 
 /// Pause before something is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long the operator waits for the initial copy under a short hold.
+/// How long the operator waits for a copy under a short hold.
 const COPY_PATIENCE: Duration = Duration::from_secs(50);
 
 /// What happens once the standby follows.
@@ -204,7 +204,16 @@ impl Story {
     /// The mode outlasts a switchover.
     async fn make_semi_synchronous(&mut self) -> Result<(), String> {
         let mode = Mode::SemiSynchronous { timeout: self.random.millis(100, 1_000) };
-        self.command("mode", |primary, _| async move { primary.set_mode(mode).await }).await?;
+        let set_mode = |primary: Site, _| async move { primary.set_mode(mode).await };
+        // It waits for the standby, which a later copy under a short hold keeps behind too.
+        let patience = if self.has_short_hold { COPY_PATIENCE } else { Duration::MAX };
+        match timeout(patience, self.command("mode", set_mode)).await {
+            Ok(ended) => ended?,
+            Err(_) => {
+                self.lengthen_hold().await?;
+                self.command("mode", set_mode).await?;
+            }
+        }
         if self.random.chance(150) { self.switch_over().await } else { Ok(()) }
     }
 

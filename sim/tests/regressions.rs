@@ -349,6 +349,18 @@ fn a_longer_hold_lets_the_initial_copy_end() {
     passes(42250, scenario("sites_restore"), 3);
 }
 
+/// The same for the copy after a range deletion, which the change of the mode waits for.
+#[test]
+fn a_longer_hold_lets_a_later_copy_end() {
+    passes(244478, scenario("sites_semi_sync"), 3);
+}
+
+/// Retention deleted a backup on time, while no client had drawn a timestamp for three seconds.
+#[test]
+fn a_backup_expires_on_an_idle_cluster() {
+    passes(241588, scenario("operator"), 20);
+}
+
 /// The writer had deleted every key of the prefix that the story restores.
 #[test]
 fn the_restore_that_is_paused_has_keys() {

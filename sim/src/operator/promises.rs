@@ -141,10 +141,16 @@ impl Story {
                     .insert(id, Promise { summary, cluster, files, moments: moments.into_iter().collect() });
             }
         }
-        let now = self.clock();
         let is_whole = |it: &Promise| it.files.iter().all(|file| location.files.file(file).is_some());
         let gone = Vec::from_iter(location.backups.iter().filter(|(id, it)| !listed.contains(id) || !is_whole(it)));
-        if let Some((id, _)) = gone.iter().find(|(id, it)| !location.may_expire(**id, it, now)) {
+        let too_early = || gone.iter().find(|(id, it)| !location.may_expire(**id, it, self.clock()));
+        if too_early().is_some() {
+            // Retention reads its clock without a client, so the last known timestamp may be seconds old.
+            for cluster in &self.clusters {
+                let _ = cluster.client.timestamp().await;
+            }
+        }
+        if let Some((id, _)) = too_early() {
             return Err(format!("{RULE}: backup {id} in {url} is gone").into());
         }
         Vec::from_iter(gone.into_iter().map(|(id, _)| *id)).into_iter().for_each(|id| location.release(id, false));
@@ -167,7 +173,7 @@ impl Story {
         Ok(())
     }
 
-    /// No cluster's clock is, or has been, later than this.
+    /// A second after the newest timestamp that a client has drawn from any cluster.
     fn clock(&self) -> Timestamp {
         let newest = self.worlds.iter().map(|world| world.invariants.timestamps.newest()).max();
         newest.unwrap_or_default().later(1_000)

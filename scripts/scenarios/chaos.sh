@@ -203,12 +203,19 @@ make_hurt() {
 # Fills the disk until the node notices and stops, as it must, or time is over; then makes room and starts it again.
 fill_disk() {
   local name="store-$1" pid=${NODE_PID[store-$1]} deadline=$((SECONDS + 3 * FAULT_SECONDS))
+  local log="$WORKDIR/logs/$name.log" lines
+  lines=$(wc -l <"$log")
   while nodes_alive "$pid" && ((SECONDS < deadline)); do
     dd if=/dev/zero of="$WORKDIR/$name.full/ballast" bs=64K oflag=append conv=notrunc 2>/dev/null || true
     sleep 1
   done
   ! nodes_alive "$pid" || echo "$name kept running: its writes used space allocated before the disk was full"
   rm -f "$WORKDIR/$name.full/ballast"
+  # After a failed flush the node stops only at its next write, which may be later than this fault.
+  if [[ $(tail -n "+$((lines + 1))" "$log") == *"disk failed"* ]]; then
+    deadline=$((SECONDS + 30))
+    while nodes_alive "$pid" && ((SECONDS < deadline)); do sleep 0.1; done
+  fi
   nodes_alive "$pid" || { wait "$pid" 2>/dev/null || true; nodes_forget "$name"; nodes_start "$name"; }
 }
 

@@ -32,6 +32,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use nokv_percolator::{Span, Timestamp};
 use nokv_proto::history::Position;
+use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_spaces::span_of_prefix;
 
 use self::continuity::Continuity;
@@ -323,9 +324,11 @@ impl Changes {
             }
         };
         for event in response.events {
+            // A running stream has sent the changes before a range deletion. An invalidation replaces changes.
+            let ends_gap = is_past || event.kind() == Kind::Invalidated;
             let (timestamp, event) = (Timestamp(event.commit_ts), ChangeEvent::decode(event, self.space.as_ref())?);
             match &mut self.transactions {
-                Some(transactions) => transactions.add(timestamp, event, is_past)?,
+                Some(transactions) => transactions.add(timestamp, event, ends_gap)?,
                 None => self.ready.push_back(event),
             }
         }

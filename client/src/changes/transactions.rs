@@ -18,7 +18,7 @@ pub(super) struct Transactions {
     changes: BTreeMap<(Timestamp, Timestamp, Bytes), Change>,
     /// Events of ranges, each before the transactions above its timestamp.
     ranges: Vec<(Timestamp, ChangeEvent)>,
-    /// The last range event that a stream reported when it began. Changes below it may have been removed unsent.
+    /// The timestamp of the last range event below which changes may be missing.
     gap_end: Timestamp,
     bytes: usize,
     bytes_max: usize,
@@ -33,10 +33,10 @@ impl Transactions {
         *self = Self::new(self.bytes_max);
     }
 
-    /// `is_past`: the event may be from before its stream began.
-    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent, is_past: bool) -> Result<()> {
+    /// `ends_gap`: if it is a range event, changes below it may not have been sent.
+    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent, ends_gap: bool) -> Result<()> {
         let ChangeEvent::Change(change) = event else {
-            if is_past {
+            if ends_gap {
                 self.gap_end = self.gap_end.max(timestamp);
             }
             if !self.ranges.iter().any(|(_, known)| *known == event) {

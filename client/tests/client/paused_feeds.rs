@@ -80,29 +80,40 @@ async fn the_deadline_counts_silent_stores_but_not_a_pause_of_the_consumer() {
     assert!(matches!(changes.next().await.unwrap(), ChangeEvent::Resolved(Timestamp(2))));
 }
 
-#[tokio::test(start_paused = true)]
-async fn no_timestamp_is_resolved_between_removed_changes_and_the_event_that_reports_them() {
-    let response = |resolved_ts, event: Option<(Kind, u64)>| {
+/// What a feed of whole transactions yields up to timestamp 20, if its store sends these resolved timestamps and
+/// range events.
+async fn in_transactions(responses: &[(u64, Option<(Kind, u64)>)]) -> Vec<(&'static str, u64)> {
+    let responses = responses.iter().map(|&(resolved_ts, event)| {
         let event = event.map(|(kind, commit_ts)| FeedEvent { kind: kind.into(), commit_ts, ..Default::default() });
         SubscribeResponse { resolved_ts, events: Vec::from_iter(event), ..Default::default() }
-    };
+    });
+    let (mut changes, mut seen) = (feed_of(Duration::ZERO, responses.collect()).in_transactions(1 << 20), Vec::new());
+    while seen.last().is_none_or(|last| *last != ("resolved", 20)) {
+        seen.push(match changes.next().await.unwrap() {
+            ChangeEvent::Resolved(at) => ("resolved", at.0),
+            ChangeEvent::Invalidated { timestamp, .. } | ChangeEvent::RangeDeleted { timestamp, .. } => {
+                ("range", timestamp.0)
+            }
+            other => panic!("{other:?}"),
+        });
+    }
+    seen
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_timestamp_is_resolved_between_removed_changes_and_the_event_that_reports_them() {
     for kind in [Kind::Invalidated, Kind::RangeDeleted] {
         // The first range was deleted before the subscription; the second while it ran, so no change is missing.
         let (missed, live) = (Some((kind, 10)), Some((Kind::RangeDeleted, 20)));
-        let responses = [(1, None), (5, missed), (9, None), (10, None), (15, live), (20, None)];
-        let responses = responses.map(|(resolved_ts, event)| response(resolved_ts, event)).to_vec();
-        let (mut changes, mut seen) = (feed_of(Duration::ZERO, responses).in_transactions(1 << 20), Vec::new());
-        while seen.last().is_none_or(|last| *last != ("resolved", 20)) {
-            seen.push(match changes.next().await.unwrap() {
-                ChangeEvent::Resolved(at) => ("resolved", at.0),
-                ChangeEvent::Invalidated { timestamp, .. } | ChangeEvent::RangeDeleted { timestamp, .. } => {
-                    ("range", timestamp.0)
-                }
-                other => panic!("{other:?}"),
-            });
-        }
+        let seen = in_transactions(&[(1, None), (5, missed), (9, None), (10, None), (15, live), (20, None)]).await;
         assert_eq!(seen, [("range", 10), ("resolved", 10), ("resolved", 15), ("range", 20), ("resolved", 20)]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_timestamp_is_resolved_between_a_late_commit_and_its_invalidation() {
+    let seen = in_transactions(&[(5, None), (9, Some((Kind::Invalidated, 12))), (11, None), (20, None)]).await;
+    assert_eq!(seen, [("resolved", 5), ("range", 12), ("resolved", 20)]);
 }
 
 #[tokio::test]

@@ -64,6 +64,7 @@ overwritten() {
 is_collected() { [[ $(nokv get "$1" --at "$2" --json 2>&1) == *snapshot_too_old* ]]; }
 is_kept() { [[ $(nokv get "$1" --at "$2") == old ]] || fail "the old version of $1 is gone"; }
 acknowledged() { grep -c ' acknowledged ' "$LEDGER" || true; }
+has_member_event() { [[ $(nokv cluster events --kind placement) == *"members changed to stores $1"* ]]; }
 has_acknowledged() { (($(acknowledged) >= $1)); }
 
 replicas() {
@@ -71,6 +72,8 @@ replicas() {
   say "replicas from 3 to 5"
   shown cluster set replicas 5
   await "five replicas of every region" has_replicas 5
+  # The leader records it up to a second after the change, and not at all if it is killed first.
+  await "the event of five members" has_member_event "1, 2, 3, 4, 5"
   for name in store-1 store-2; do nodes_kill "$name"; done
   await "20 more transactions without stores 1 and 2" has_acknowledged $(($(acknowledged) + 20))
   for name in store-1 store-2; do nodes_start "$name" && nodes_wait_ready "$name" 60; done

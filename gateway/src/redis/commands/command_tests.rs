@@ -381,6 +381,10 @@ fn times_to_live_follow_their_rules() {
         PTTL a -> :1499
         PEXPIRETIME a -> :1700000001499
         EXPIRETIME a -> :1700000001
+        PEXPIREAT a 1700000001500 -> :1
+        EXPIRETIME a -> :1700000002
+        PEXPIREAT a 9223372036854775807 -> :1
+        EXPIRETIME a -> :9223372036854776
         PERSIST a -> :1
         PERSIST a -> :0
         EXPIRETIME a -> :-1

@@ -97,7 +97,7 @@ pub(crate) fn pexpiretime(scope: &mut Scope<'_>, args: &[Bytes]) -> Outcome {
 }
 
 fn in_seconds(ms: i64) -> i64 {
-    ms.saturating_add(500) / 1_000
+    ms / 1_000 + i64::from(ms % 1_000 >= 500)
 }
 
 fn end(scope: &mut Scope<'_>, args: &[Bytes], since_ms: i64, unit: fn(i64) -> i64) -> Outcome {

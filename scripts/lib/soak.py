@@ -74,6 +74,19 @@ class Sample:
     cpu_seconds: int
 
 
+def levels(name: str, sizes: list[tuple[int, int]], seconds: int) -> tuple[float, float]:
+    """The level of a size, given by second, in each of the last two sixths of the load.
+
+    The Raft log grows while regions are awake and shrinks when they hibernate, so only its minimum shows a leak.
+    """
+    before, last = ([size for second, size in sizes if second * 6 // seconds == sixth] for sixth in (4, 5))
+    return (min(before), min(last)) if name == "log_mib" else (median(before), median(last))
+
+
+def has_levelled_off(before: float, last: float) -> bool:
+    return last <= max(before * 1.1, before + 16)
+
+
 class Cluster:
     """Three nodes on loopback. Closing it kills them."""
 
@@ -283,19 +296,17 @@ class Soak:
         return samples
 
     def judge(self, samples: list[Sample]) -> None:
-        """A size has levelled off if its median grows by at most 10 % or 16 MiB between the last two sixths."""
         # Clients retry, and the samples may miss a short refusal.
         refused = any(sample.pressure == 2 for sample in samples) or self.is_logged("rejecting writes")
         self.check(not refused, "no node has refused writes for memory")
         for node in NODES:
             for name in ("memory_mib", "log_mib"):
-                own = [it for it in samples if it.node == node]
-                sizes = [(it.second * 6 // self.options.seconds, getattr(it, name)) for it in own]
-                before, last = (median(size for sixth, size in sizes if sixth == wanted) for wanted in (4, 5))
+                sizes = [(it.second, getattr(it, name)) for it in samples if it.node == node]
+                before, last = levels(name, sizes, self.options.seconds)
                 peak = max(size for _, size in sizes)
                 fits = name == "log_mib" or peak <= self.options.limit_mib
                 text = f"node {node}: {name} {before:.0f}, then {last:.0f}; peak {peak}"
-                self.check(fits and last <= max(before * 1.1, before + 16), text)
+                self.check(fits and has_levelled_off(before, last), text)
 
     def serve(self, cluster: Cluster) -> int:
         """Runs the load, and returns a timestamp after it that the log backup covers."""

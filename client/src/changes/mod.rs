@@ -32,7 +32,6 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use nokv_percolator::{Span, Timestamp};
 use nokv_proto::history::Position;
-use nokv_proto::nokvpb::feed_event::Kind;
 use nokv_spaces::span_of_prefix;
 
 use self::continuity::Continuity;
@@ -247,6 +246,10 @@ impl Changes {
                     self.record.finish(ask).await?;
                 }
                 self.continuity.position.resolved = resolved;
+                if self.transactions.as_ref().is_some_and(|it| !it.is_complete_at(resolved)) {
+                    self.ready.pop_front();
+                    continue;
+                }
             }
             if let Some(event) = self.ready.pop_front() {
                 return Ok(event);
@@ -324,16 +327,14 @@ impl Changes {
             }
         };
         for event in response.events {
-            // A running stream has sent the changes before a range deletion. An invalidation replaces changes.
-            let ends_gap = is_past || event.kind() == Kind::Invalidated;
             let (timestamp, event) = (Timestamp(event.commit_ts), ChangeEvent::decode(event, self.space.as_ref())?);
             match &mut self.transactions {
-                Some(transactions) => transactions.add(timestamp, event, ends_gap)?,
+                Some(transactions) => transactions.add(timestamp, event, is_past)?,
                 None => self.ready.push_back(event),
             }
         }
         let resolved = self.positions.first().map_or(self.resolved, |(resolved, _)| *resolved);
-        if resolved > self.resolved && self.transactions.as_ref().is_none_or(|it| it.is_complete_at(resolved)) {
+        if resolved > self.resolved && self.transactions.as_ref().is_none_or(|it| it.may_release(resolved)) {
             self.resolved = resolved;
             self.transactions.iter_mut().for_each(|transactions| transactions.release(resolved, &mut self.ready));
             self.ready.push_back(ChangeEvent::Resolved(resolved));

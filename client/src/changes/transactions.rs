@@ -18,26 +18,32 @@ pub(super) struct Transactions {
     changes: BTreeMap<(Timestamp, Timestamp, Bytes), Change>,
     /// Events of ranges, each before the transactions above its timestamp.
     ranges: Vec<(Timestamp, ChangeEvent)>,
-    /// The timestamp of the last range event below which changes may be missing.
+    /// The timestamp of the last range event of a catch-up, which may lack the changes below it.
     gap_end: Timestamp,
+    /// The timestamp of the last invalidation, which may stand for a commit anywhere below it.
+    invalidated: Timestamp,
     bytes: usize,
     bytes_max: usize,
 }
 
 impl Transactions {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { changes: BTreeMap::new(), ranges: Vec::new(), gap_end: Timestamp::ZERO, bytes: 0, bytes_max }
+        let (gap_end, invalidated) = (Timestamp::ZERO, Timestamp::ZERO);
+        Self { changes: BTreeMap::new(), ranges: Vec::new(), gap_end, invalidated, bytes: 0, bytes_max }
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self::new(self.bytes_max);
     }
 
-    /// `ends_gap`: if it is a range event, changes below it may not have been sent.
-    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent, ends_gap: bool) -> Result<()> {
+    /// `is_past`: the event comes from a catch-up. A running stream has sent the changes before a range deletion.
+    pub(super) fn add(&mut self, timestamp: Timestamp, event: ChangeEvent, is_past: bool) -> Result<()> {
         let ChangeEvent::Change(change) = event else {
-            if ends_gap {
+            if is_past {
                 self.gap_end = self.gap_end.max(timestamp);
+            }
+            if matches!(event, ChangeEvent::Invalidated { .. }) {
+                self.invalidated = self.invalidated.max(timestamp);
             }
             if !self.ranges.iter().any(|(_, known)| *known == event) {
                 self.ranges.insert(self.ranges.partition_point(|(at, _)| *at <= timestamp), (timestamp, event));
@@ -58,9 +64,15 @@ impl Transactions {
         Ok(())
     }
 
-    /// False if the consumer would lack changes at `resolved`, and not yet have the range event that says so.
-    pub(super) fn is_complete_at(&self, resolved: Timestamp) -> bool {
+    /// False within a gap. The position must not enter it: a failover could keep its changes and lose its range event.
+    pub(super) fn may_release(&self, resolved: Timestamp) -> bool {
         resolved >= self.gap_end
+    }
+
+    /// False if the consumer may lack a late commit at `resolved`, and not yet have the invalidation that says so. Late
+    /// commits need not end, so they withhold only [`ChangeEvent::Resolved`].
+    pub(super) fn is_complete_at(&self, resolved: Timestamp) -> bool {
+        resolved >= self.invalidated
     }
 
     /// Moves everything up to `resolved` to `ready`.

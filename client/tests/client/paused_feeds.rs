@@ -80,16 +80,20 @@ async fn the_deadline_counts_silent_stores_but_not_a_pause_of_the_consumer() {
     assert!(matches!(changes.next().await.unwrap(), ChangeEvent::Resolved(Timestamp(2))));
 }
 
-/// What a feed of whole transactions yields up to timestamp 20, if its store sends these resolved timestamps and
-/// range events.
-async fn in_transactions(responses: &[(u64, Option<(Kind, u64)>)]) -> Vec<(&'static str, u64)> {
+/// A feed of whole transactions whose store sends these resolved timestamps and range events, all at once.
+fn in_transactions(responses: &[(u64, Option<(Kind, u64)>)]) -> Changes {
     let responses = responses.iter().map(|&(resolved_ts, event)| {
         let event = event.map(|(kind, commit_ts)| FeedEvent { kind: kind.into(), commit_ts, ..Default::default() });
         SubscribeResponse { resolved_ts, events: Vec::from_iter(event), ..Default::default() }
     });
-    let (mut changes, mut seen) = (feed_of(Duration::ZERO, responses.collect()).in_transactions(1 << 20), Vec::new());
-    while seen.last().is_none_or(|last| *last != ("resolved", 20)) {
-        seen.push(match changes.next().await.unwrap() {
+    feed_of(Duration::ZERO, responses.collect()).in_transactions(1 << 20)
+}
+
+/// What the feed yields without waiting for its store.
+async fn events_of(changes: &mut Changes) -> Vec<(&'static str, u64)> {
+    let mut seen = Vec::new();
+    while let Ok(event) = timeout(Duration::from_millis(100), changes.next()).await {
+        seen.push(match event.unwrap() {
             ChangeEvent::Resolved(at) => ("resolved", at.0),
             ChangeEvent::Invalidated { timestamp, .. } | ChangeEvent::RangeDeleted { timestamp, .. } => {
                 ("range", timestamp.0)
@@ -105,15 +109,30 @@ async fn no_timestamp_is_resolved_between_removed_changes_and_the_event_that_rep
     for kind in [Kind::Invalidated, Kind::RangeDeleted] {
         // The first range was deleted before the subscription; the second while it ran, so no change is missing.
         let (missed, live) = (Some((kind, 10)), Some((Kind::RangeDeleted, 20)));
-        let seen = in_transactions(&[(1, None), (5, missed), (9, None), (10, None), (15, live), (20, None)]).await;
+        let mut changes = in_transactions(&[(1, None), (5, missed), (9, None), (10, None), (15, live), (20, None)]);
+        let seen = events_of(&mut changes).await;
         assert_eq!(seen, [("range", 10), ("resolved", 10), ("resolved", 15), ("range", 20), ("resolved", 20)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_position_stays_below_removed_changes_until_they_are_reported() {
+    let mut changes = in_transactions(&[(5, Some((Kind::Invalidated, 10))), (9, None)]);
+    assert_eq!((events_of(&mut changes).await, changes.position().timestamp()), (vec![], Timestamp(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_timestamp_is_resolved_between_a_late_commit_and_its_invalidation() {
-    let seen = in_transactions(&[(5, None), (9, Some((Kind::Invalidated, 12))), (11, None), (20, None)]).await;
-    assert_eq!(seen, [("resolved", 5), ("range", 12), ("resolved", 20)]);
+    let mut changes = in_transactions(&[(5, None), (9, Some((Kind::Invalidated, 12))), (11, None), (20, None)]);
+    assert_eq!(events_of(&mut changes).await, [("range", 12), ("resolved", 20)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_commits_that_keep_coming_hold_back_neither_events_nor_the_position() {
+    let late = |at| Some((Kind::Invalidated, at));
+    let mut changes = in_transactions(&[(5, None), (9, late(12)), (13, late(16)), (17, late(22))]);
+    assert_eq!(events_of(&mut changes).await, [("range", 12), ("range", 16)]);
+    assert_eq!(changes.position().timestamp(), Timestamp(17));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@
 //! | `doubles.rs` | numbers in JSON that JavaScript would round |
 //! | `http.rs` | one HTTP request |
 //! | `ports.rs` | addresses that no other test gets |
+//! | `regions.rs` | the region of a key |
 //! | `wait.rs` | waiting for a condition |
 
 mod certificates;
@@ -17,6 +18,7 @@ mod http;
 mod node;
 mod ports;
 mod process;
+mod regions;
 mod tso;
 mod wait;
 
@@ -27,5 +29,6 @@ pub use self::http::{Answer, get, request, try_request};
 pub use self::node::{ACCESS_POLL, Node, serve};
 pub use self::ports::{ANY_PORT, reserved_address, reserved_addresses};
 pub use self::process::{BINARY, Process, finish, nokv, run};
+pub use self::regions::region_of;
 pub use self::tso::Tso;
 pub use self::wait::{PATIENCE, until, until_async};

@@ -11,7 +11,7 @@ use nokv_proto::{errors, kvrpcpb, pb, tinykvpb};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::harness::{Node, get, until_async};
+use crate::harness::{Node, get, region_of, until_async};
 
 const FLAGS: [&str; 4] = ["--status-addr", "127.0.0.1:0", "--gc-life", "0"];
 /// No lock expires within a test.
@@ -46,8 +46,7 @@ impl Go {
 
     /// Waits for the leader of the region of `key`, by reading another key.
     async fn region(&self, key: &str) -> u64 {
-        self.client.get(format!("{key}~")).await.unwrap();
-        self.client.known_region(key).unwrap()
+        region_of(&self.client, &format!("{key}~")).await
     }
 
     async fn context(&self, key: &str) -> Option<pb::Context> {

@@ -26,7 +26,7 @@ use tonic::{Code, Status};
 
 use super::commit_order::Go;
 use super::gateway::Gateway;
-use crate::harness::{self, Node, Process, get, nokv, until};
+use crate::harness::{self, Node, Process, get, nokv, region_of, until};
 
 const FLAGS: [&str; 2] = ["--status-addr", "127.0.0.1:0"];
 
@@ -112,8 +112,7 @@ impl Primary {
     }
 
     async fn context(&self, key: &str) -> Option<Context> {
-        self.client.get(key).await.unwrap();
-        Some(Context { region_id: self.client.known_region(key).unwrap(), ..Context::default() })
+        Some(Context { region_id: region_of(&self.client, key).await, ..Context::default() })
     }
 
     /// As client-go would send it, but with locks that do not expire.

@@ -7,7 +7,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use tempfile::TempDir;
 
 use super::clusters::{Cluster, does, json, refuses, spawn};
-use crate::harness::until;
+use crate::harness::{region_of, until};
 
 fn with_location(backups: &TempDir) -> Cluster {
     Cluster::start(&["--backup-location", &format!("file://{}", backups.path().display())])
@@ -148,7 +148,8 @@ async fn the_locks_of_decided_transactions_are_finished_long_before_they_expire(
     let cluster = Cluster::start(&[]);
     let (client, now) = (&cluster.client, async || cluster.client.timestamp().await.unwrap().0);
     let from = client.put("first", "1").await.unwrap();
-    let context = || Some(Context { region_id: client.known_region("first").unwrap(), ..Context::default() });
+    let region_id = region_of(client, "first").await;
+    let context = || Some(Context { region_id, ..Context::default() });
     let mut tikv = TikvClient::connect(format!("http://{}", cluster.node.address)).await.unwrap();
     for name in ["committed", "aborted"] {
         let put = |number| Mutation { key: format!("{name}{number}").into(), value: "v".into(), ..Mutation::default() };

@@ -66,6 +66,12 @@ fn a_late_step_creates_no_second_region() {
     assert!(run_all(81269..81270).created > 0);
 }
 
+/// A store is lost before it has registered, and no survivor has it as a member.
+#[test]
+fn a_recovery_ends_without_a_lost_store_that_nobody_knows() {
+    assert!(run_all(262_063..262_064).writes[0] > 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

@@ -30,10 +30,11 @@ pub(super) async fn recover(
         is_occupied: |_| Box::pin(async { false }),
         range_text: |range| format!("{range:?}"),
     };
+    let mut lost = lost.to_vec();
     loop {
         let is_fenced = Cell::new(false);
         let attempt = async {
-            let planned = Situation::find(&coordinator, lost, &[]).await?;
+            let planned = Situation::find(&coordinator, &lost, &[]).await?;
             if planned.is_healthy() {
                 return Ok(Outcome::default());
             }
@@ -49,11 +50,22 @@ pub(super) async fn recover(
         }
         match outcome {
             Ok(outcome) => return Ok(outcome),
-            Err(error) => sim.world.note(format_args!("the recovery is interrupted: {error}")),
+            Err(error) => {
+                sim.world.note(format_args!("the recovery is interrupted: {error}"));
+                lost.retain(|store| !is_rightly_unknown(sim, *store, &error));
+            }
         }
         sim.count(|seen| seen.interruptions += 1);
         sleep(random.millis(10, 1_000)).await;
     }
+}
+
+/// A simulated store has its replicas before it registers. If it is lost by then and no survivor has it as a member,
+/// the command takes its id for a mistake, and advises to leave it out.
+fn is_rightly_unknown(sim: &SimCluster, store: u64, error: &Error) -> bool {
+    let mut replicas = sim.world.nodes().into_iter().flat_map(|node| node.handle.regions());
+    error.to_string().ends_with(&format!("store {store} not found"))
+        && !replicas.any(|it| it.state.region.peers.iter().any(|peer| peer.store_id == store))
 }
 
 async fn judge_job(link: &PlacementLink, error: Option<&Error>) -> Result<(), String> {

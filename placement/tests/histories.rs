@@ -278,7 +278,7 @@ fn old_disks_are_held_until_they_are_declared_and_a_majority_ends_the_history() 
 
 /// Every sequence of five steps after placement's disk is copied.
 #[test]
-fn placement_is_known_to_be_old_exactly_if_a_store_has_a_receipt_that_it_has_forgotten() {
+fn placement_is_known_to_be_old_exactly_if_a_store_has_taken_a_receipt_since_the_copy() {
     let show = |cluster: &mut Cluster, kept| cluster.state.show_receipt(StoreId(1), kept, &mut cluster.disk);
     for steps in 0..4_u64.pow(5) {
         let mut cluster = Cluster::new(Version::CURRENT);
@@ -301,10 +301,25 @@ fn placement_is_known_to_be_old_exactly_if_a_store_has_a_receipt_that_it_has_for
         }
         show(&mut copy, kept);
         copy.elect(9);
-        assert_eq!(copy.state.newer_store(), (renewals > 1).then_some(StoreId(1)), "{steps}");
+        assert_eq!(copy.state.newer_store(), (renewals > 0).then_some(StoreId(1)), "{steps}");
         copy.state.change_recovery(RecoveryChange::Rewound(vec![1]), &mut copy.disk).unwrap();
-        assert_eq!((show(&mut copy, kept).is_none(), copy.state.newer_store()), (renewals > 1, None), "{steps}");
+        assert_eq!((show(&mut copy, kept).is_none(), copy.state.newer_store()), (renewals > 0, None), "{steps}");
         copy.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut copy.disk).unwrap();
         assert!(show(&mut copy, kept) > Some(kept) && copy.state.newer_store().is_none(), "{steps}");
     }
+}
+
+#[test]
+fn a_request_that_is_delayed_beyond_a_declared_loss_holds_no_store() {
+    let show = |cluster: &mut Cluster, kept| cluster.state.show_receipt(StoreId(1), kept, &mut cluster.disk).unwrap();
+    let mut cluster = Cluster::new(Version::CURRENT);
+    // Placement has gone back, so its counter is far below the store's receipt.
+    let kept = u64::MAX / 2;
+    show(&mut cluster, kept);
+    let taken = show(&mut cluster, kept);
+    cluster.state.change_recovery(RecoveryChange::Rewound(Vec::new()), &mut cluster.disk).unwrap();
+    cluster.elect(5);
+    show(&mut cluster, kept);
+    show(&mut cluster, taken);
+    assert_eq!(cluster.state.newer_store(), None);
 }

@@ -28,7 +28,7 @@ pub(super) struct StoreReceipts {
     /// The receipt on the old disk for which it is held.
     #[prost(uint64, optional, tag = "3")]
     held_at: Option<u64>,
-    /// Its next receipt, which is durable before the store learns it; 0 after a declared loss.
+    /// Its latest offer, which is durable before the store learns it. It only rises, because requests may be delayed.
     #[prost(uint64, tag = "4")]
     offered: u64,
     /// Old disks were accepted without it. If its own is newer, it is held alone.
@@ -37,6 +37,9 @@ pub(super) struct StoreReceipts {
     /// It has a receipt above `offered`.
     #[prost(bool, tag = "6")]
     is_newer: bool,
+    /// A loss was declared since the latest offer, so a higher receipt proves nothing.
+    #[prost(bool, tag = "7")]
+    is_excused: bool,
 }
 
 #[doc(hidden)]
@@ -45,7 +48,7 @@ impl State {
     /// higher one. The request may have been delayed, so only the store can conclude that its disk is old.
     pub fn show_receipt(&mut self, store: StoreId, kept: u64, batch: &mut WriteBatch) -> Option<u64> {
         let known = self.receipts_of(store);
-        let is_newer = (1..kept).contains(&known.offered);
+        let is_newer = !known.is_excused && (1..kept).contains(&known.offered);
         if is_newer && !known.is_newer {
             self.put_receipts(store, StoreReceipts { is_newer, ..known }, batch);
         }
@@ -59,13 +62,12 @@ impl State {
         if self.lineage().current() == 0 || self.newer_store().is_some() {
             return Some(kept.saturating_add(1));
         }
-        let shown = StoreReceipts { shown: kept, held_at: None, was_absent: false, is_newer, ..known };
-        if shown != known || known.offered == 0 {
-            self.issue_receipt(batch);
-            let offered = self.lineage().receipts.max(known.offered).max(kept.saturating_add(1));
-            self.put_receipts(store, StoreReceipts { offered, ..shown }, batch);
-        }
-        Some(self.receipts_of(store).offered)
+        // An offer is never repeated: a copy of placement's disks that has it would not notice that it was taken.
+        self.issue_receipt(batch);
+        let offered = self.lineage().receipts.max(known.offered.max(kept).saturating_add(1));
+        let shown = StoreReceipts { shown: kept, offered, was_old: known.was_old, ..StoreReceipts::default() };
+        self.put_receipts(store, shown, batch);
+        Some(offered)
     }
 
     /// A store whose disk proves that placement is on old ones, until the operator declares that loss.
@@ -82,8 +84,8 @@ impl State {
     pub(super) fn forget_offers(&mut self, absent: &[u64], batch: &mut WriteBatch) {
         for (store, known) in self.store_receipts.clone() {
             let was_absent = absent.contains(&store.0);
-            let offered = if was_absent { known.offered } else { 0 };
-            self.put_receipts(store, StoreReceipts { offered, was_absent, is_newer: false, ..known }, batch);
+            let is_excused = known.is_excused || !was_absent;
+            self.put_receipts(store, StoreReceipts { was_absent, is_newer: false, is_excused, ..known }, batch);
         }
         if self.history.newer_store.take().is_some() {
             Records(batch).history(&self.history);

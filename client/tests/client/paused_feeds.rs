@@ -21,8 +21,9 @@ use tonic::codegen::http::Response;
 use crate::cluster::Cluster;
 
 const OUTAGE: Duration = Duration::from_secs(60);
+const PAUSE: (u64, Option<(Kind, u64)>) = (0, None);
 
-/// Streams that are opened before this time stay silent. Later ones send these responses.
+/// Streams that are opened before this time stay silent. Later ones send these responses, and pause at an empty one.
 struct Stores(Cluster, Instant, Vec<SubscribeResponse>);
 
 macro_rules! forward {
@@ -53,9 +54,12 @@ impl Rpc for Stores {
             return stream::pending().boxed();
         }
         let responses = self.2.clone();
-        let update = |id, response| FollowUpdate { id, response: Some(response), ..Default::default() };
-        let updates = move |id| responses.iter().map(|response| update(id, response.clone())).collect();
-        requests.map(move |request| Ok(FollowResponse { updates: updates(request.id) })).boxed()
+        let batches = requests.flat_map(move |request| {
+            let update = |response| FollowUpdate { id: request.id, response: Some(response), ..Default::default() };
+            let batches = responses.split(|response| *response == SubscribeResponse::default());
+            stream::iter(Vec::from_iter(batches.map(|batch| batch.iter().cloned().map(update).collect())))
+        });
+        batches.then(|updates| sleep(Duration::from_millis(10)).map(|()| Ok(FollowResponse { updates }))).boxed()
     }
 }
 
@@ -80,7 +84,7 @@ async fn the_deadline_counts_silent_stores_but_not_a_pause_of_the_consumer() {
     assert!(matches!(changes.next().await.unwrap(), ChangeEvent::Resolved(Timestamp(2))));
 }
 
-/// A feed of whole transactions whose store sends these resolved timestamps and range events, all at once.
+/// A feed of transactions whose store sends these resolved timestamps and range events at once, up to a [`PAUSE`].
 fn in_transactions(responses: &[(u64, Option<(Kind, u64)>)]) -> Changes {
     let responses = responses.iter().map(|&(resolved_ts, event)| {
         let event = event.map(|(kind, commit_ts)| FeedEvent { kind: kind.into(), commit_ts, ..Default::default() });
@@ -123,8 +127,8 @@ async fn the_position_stays_below_removed_changes_until_they_are_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn no_timestamp_is_resolved_between_a_late_commit_and_its_invalidation() {
-    let mut changes = in_transactions(&[(5, None), (9, Some((Kind::Invalidated, 12))), (11, None), (20, None)]);
-    assert_eq!(events_of(&mut changes).await, [("range", 12), ("resolved", 20)]);
+    let mut changes = in_transactions(&[(5, None), PAUSE, (9, Some((Kind::Invalidated, 12))), (11, None), (20, None)]);
+    assert_eq!(events_of(&mut changes).await, [("resolved", 5), ("range", 12), ("resolved", 20)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -186,8 +186,8 @@ struct Story {
     timelines: BTreeMap<u64, Timeline>,
     locations: Vec<Location>,
     replicators: BTreeMap<[usize; 2], JoinSet<()>>,
-    /// The links whose standby was promoted in a drill.
-    drills: BTreeSet<u64>,
+    /// The clusters that were promoted in a drill, with their links. After old disks, both ends can be promoted.
+    drills: BTreeSet<(usize, u64)>,
     /// The keys of the two-way space that any site has deleted.
     deleted: BTreeSet<String>,
     /// Those that must stay deleted, by the ids of a cluster that has lost nothing since, and of its peer.

@@ -127,9 +127,9 @@ impl Story {
         let knows_peer = self.choice.chance(600);
         let outcome = self.order(Order::Promote { is_drill, knows_peer }, None).await?;
         if is_drill && outcome.is_ok() {
-            self.drills.insert(standby.link_id);
+            self.drills.insert((self.at.0, standby.link_id));
         } else if !is_drill && !matches!(outcome, Err(Failure::Refused(_))) {
-            self.drills.remove(&standby.link_id);
+            self.drills.remove(&(self.at.0, standby.link_id));
         }
         let is_fenced = !is_open(&self.peer().replication().await?);
         if if is_drill { outcome.is_ok() && is_open(&primary) && is_fenced } else { outcome == Ok(1) && !is_fenced } {
@@ -146,10 +146,10 @@ impl Story {
 
     pub(super) async fn rejoin(&mut self) -> Fallible {
         let (first, second) = (self.addr().replication().await?, self.peer().replication().await?);
-        let loser = [(&first, self.at.1), (&second, self.at.0)]
+        let loser = [(&first, self.at.0, self.at.1), (&second, self.at.1, self.at.0)]
             .into_iter()
-            .find(|(it, _)| it.forced && it.role() == Role::None);
-        let loser = loser.filter(|(winner, _)| !self.drills.contains(&winner.link_id)).map(|(_, loser)| loser);
+            .find(|(it, ..)| it.forced && it.role() == Role::None)
+            .and_then(|(it, winner, loser)| (!self.drills.contains(&(winner, it.link_id))).then_some(loser));
         if self.order(Order::Rejoin, loser).await?.is_ok() {
             self.replicate();
         }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use nokv_engine::Engine as _;
 use nokv_raftstore::{Config, MemberChange};
 use nokv_transport::{PeerId, StoreId};
 
@@ -89,4 +90,30 @@ fn deferred_snapshots_arrive_once_the_disk_is_accepted() {
     assert_eq!(arrivals(&mut cluster, 500), [0; 0]);
     cluster.node(2).handle.set_isolated(false);
     assert_eq!(arrivals(&mut cluster, 5_000), [1]);
+}
+
+#[test]
+fn snapshots_do_not_pile_up_behind_a_stalled_apply_loop() {
+    let mut cluster = Cluster::new(3, &[], Config { log_entries_slack: 2, log_entries_max: 5, ..Config::default() });
+    let leader = cluster.elect(1);
+    let follower = leader % 3 + 1;
+    let put = |cluster: &mut Cluster, value| {
+        drop(cluster.node(leader).put(1, b"k", &[value]));
+        cluster.run(200 * MS);
+    };
+    cluster.node(follower).stalled_tasks = Some(Vec::new());
+    put(&mut cluster, 0);
+    cluster.network.partition(StoreId(leader), StoreId(follower));
+    (1..=40).for_each(|value| put(&mut cluster, value));
+    cluster.network.heal();
+    cluster.run(10_000 * MS);
+    assert_eq!(cluster.node(follower).engine.imports().unwrap().len(), 2);
+
+    let node = cluster.node(follower);
+    let tasks = node.stalled_tasks.take().unwrap();
+    let reports = node.apply(tasks).unwrap();
+    node.report(reports).unwrap();
+    cluster.run(2_000 * MS);
+    assert_eq!(cluster.node(follower).value(b"k"), Some(vec![40]));
+    assert_eq!(cluster.node(follower).engine.imports().unwrap(), [""; 0]);
 }

@@ -385,3 +385,10 @@ fn a_standby_catches_up_after_old_disks_have_undone_a_split() {
 fn an_old_disk_is_declared_without_a_store_that_is_lost() {
     passes(102289, scenario("operator"), 20);
 }
+
+/// A follower that was slow to apply got the same snapshot with every heartbeat, and kept them all on its disk.
+#[test]
+fn a_slow_follower_keeps_few_snapshots() {
+    passes(281721, scenario("sites_stalled"), 3);
+    tested("raftstore/tests/repair.rs", "snapshots_do_not_pile_up_behind_a_stalled_apply_loop");
+}

@@ -23,6 +23,10 @@ use crate::message::StoreMessage;
 use crate::shrinking::{SHRINKS, ShrinkCheck, Shrinking};
 use crate::{Config, RegionExt};
 
+/// The most snapshots of one region on this disk. A leader repeats its snapshot until the follower has restored it, and
+/// only the apply loop removes those that were replaced.
+const IMPORTS_MAX: usize = 2;
+
 /// Receives snapshots: one for each store.
 pub trait SnapshotReceiver: fmt::Debug + Send + Sync {
     /// Begins to receive a snapshot.
@@ -67,6 +71,16 @@ impl<E: Engine> EngineReceiver<E> {
         }
         Ok(Reserved { region, receiving: self.receiving.clone() })
     }
+
+    /// The beginning of the name for a further import of the region.
+    fn import_prefix(&self, Reserved { region, .. }: &Reserved) -> Result<String, String> {
+        let prefix = format!("snapshot-{}-", region.0);
+        let imports = self.engine.imports().map_err(|error| error.to_string())?;
+        if imports.iter().filter(|name| name.starts_with(&prefix)).count() >= IMPORTS_MAX {
+            return Err(format!("earlier snapshots of region {region} are still waiting to be applied"));
+        }
+        Ok(prefix)
+    }
 }
 
 impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
@@ -81,12 +95,13 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             .ok_or("the message does not describe a snapshot for a peer of this store")?;
         let SnapshotHead { region, safe_point } = head;
         let reserved = self.reserve(region.region_id())?;
+        let prefix = self.import_prefix(&reserved)?;
         let check = (raft.context == SHRINKS).then(|| self.shrinking.begin(&self.engine, &region));
         let shrink_check = check.transpose()?;
         let index = raft.get_snapshot().get_metadata().index;
         let number = self.counter.fetch_add(1, Ordering::Relaxed);
         // Names of an earlier life of this process may be in use until they are taken in or discarded at its start.
-        let import = format!("snapshot-{}-{index}-{}-{number}", region.id, raft.term);
+        let import = format!("{prefix}{index}-{}-{number}", raft.term);
         let importer = self.engine.importer(&import).map_err(|error| error.to_string())?;
         Ok(Box::new(EngineSink {
             message,

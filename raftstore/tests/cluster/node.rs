@@ -31,6 +31,8 @@ pub struct Node {
     pub flips_snapshots: bool,
     /// That snapshots were sent is reported late: when this is `None` again.
     pub late_reports: Option<Vec<StoreMessage>>,
+    /// Its apply loop is stalled, and these tasks wait for it.
+    pub stalled_tasks: Option<Vec<ApplyTask>>,
     /// Snapshots that it began to send.
     pub snapshots_begun: usize,
     /// Messages that the network did not take.
@@ -65,6 +67,7 @@ impl Node {
             held: false,
             flips_snapshots: false,
             late_reports: None,
+            stalled_tasks: None,
             snapshots_begun: 0,
             refused: 0,
             handle: opened.handle,
@@ -142,6 +145,10 @@ impl Node {
     /// Committed entries and the other tasks of the apply loop take effect, as on its thread. What it reports must wait
     /// until the batch is finished.
     pub fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<StoreMessage>, StoreError> {
+        if let Some(stalled) = &mut self.stalled_tasks {
+            stalled.extend(tasks);
+            return Ok(Vec::new());
+        }
         let mut context = ApplyContext::default();
         let mut reports = Vec::new();
         for task in tasks {

@@ -56,8 +56,12 @@ impl RocksEngine {
     }
 
     pub(super) fn finished_imports(&self) -> Result<Vec<String>> {
-        let mut names: Vec<String> =
-            entries(&self.shared.imports())?.into_iter().filter(|name| !name.ends_with(UNFINISHED)).collect();
+        let folder = self.shared.imports();
+        // If it was removed, the next import creates it again.
+        if folder.try_exists().is_ok_and(|exists| !exists) {
+            return Ok(Vec::new());
+        }
+        let mut names: Vec<String> = entries(&folder)?.into_iter().filter(|name| !name.ends_with(UNFINISHED)).collect();
         names.sort_unstable();
         Ok(names)
     }
@@ -118,8 +122,9 @@ impl Importer for RocksImporter {
         let (from, to) = (self.shared.unfinished(&self.name), self.shared.finished(&self.name));
         sync_directory(&from)?;
         fs::rename(&from, &to).map_err(|error| disk(&error))?;
-        sync_directory(&self.shared.imports())?;
-        sync_directory(self.shared.db.path())
+        let synced = sync_directory(&self.shared.imports()).and_then(|()| sync_directory(self.shared.db.path()));
+        // Nobody would discard it. Unlike a removal, a rename needs no file descriptor.
+        synced.inspect_err(|_| drop(fs::rename(&to, &from)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A sync fails: what it was to write may be lost for good, whatever a later sync says. The engine must end all
 //! writing, loudly, and what was acknowledged must be there after a restart, be it by a cut of the power.
 
-use nokv_engine::{Error, RocksEngine};
+use nokv_engine::{Engine as _, Error, RocksEngine};
 
 use crate::disk::{Cut, Disk};
 use crate::record::{Event, Recording};
@@ -53,4 +53,18 @@ fn a_failed_sync_ends_all_writing_and_loses_nothing_acknowledged() {
         }
     }
     assert!(struck > FAILING.len() / 2, "only {struck} syncs failed: there were no more");
+}
+
+#[test]
+fn an_import_whose_sync_fails_is_not_left_behind() {
+    let outcomes = [0, 1, 2, 3].map(|failing| {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &steps::options()).unwrap();
+        let importer = engine.importer("one").unwrap();
+        let recording = Recording::begin(directory.path(), Some(failing));
+        let finished = importer.finish();
+        recording.end();
+        (finished.is_ok(), engine.imports().unwrap().len())
+    });
+    assert_eq!(outcomes, [(false, 0), (false, 0), (false, 0), (true, 1)]);
 }

@@ -184,3 +184,13 @@ fn a_damaged_table_is_corruption_where_it_is_read() {
     let result = engine.get(Cf::Write, &[1]);
     assert!(matches!(result, Err(Error::CorruptFile(_))), "{result:?}");
 }
+
+#[test]
+fn imports_go_on_after_their_folder_was_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    fs::remove_dir(directory.path().join("imports")).unwrap();
+    assert_eq!(engine.imports().unwrap(), [""; 0]);
+    engine.importer("one").unwrap().finish().unwrap();
+    assert_eq!(engine.imports().unwrap(), ["one"]);
+}

@@ -56,7 +56,7 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// Doing it again after it was done changes nothing. The import stays until it is discarded.
     ///
     /// # Errors
-    /// As [`Engine::write`]; [`crate::Error::Corrupt`] if there is no such import.
+    /// As [`Engine::write`]; [`crate::Error::Corrupt`] if there is no such import, or if it has lost files.
     fn ingest(&self, name: &str, clear: &[KeyRange<'_>]) -> Result<()>;
 
     /// Removes the import `name`, finished or not; fine if there is none.

@@ -13,6 +13,7 @@ use crate::{Cf, Cursor as _, Engine as _, KeyRange, ReadView as _, Result, Write
 impl RocksEngine {
     pub(super) fn replace(&self, name: &str, clear: &[KeyRange<'_>]) -> Result<()> {
         self.shared.failure.check()?;
+        let tables = self.tables_of_import(name)?;
         for range in clear {
             for cf in self.clear(*range)? {
                 // Taking tables in stops all writing while a write buffer that overlaps them is flushed: done here, it
@@ -21,7 +22,7 @@ impl RocksEngine {
                 flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }
         }
-        self.take_in(name, clear)?;
+        self.take_in(name, &tables, clear)?;
         self.shared.load_locks()?;
         self.shared.sync_wal()
     }

@@ -1,8 +1,10 @@
 //! Imports as tables of RocksDB's own format, written aside and linked in.
 //!
 //! ```text
-//!   imports/NAME.tmp/ 2-0.sst 2-1.sst …   being prepared; removed when the database is opened
+//!   imports/NAME.tmp/ 2-000000.sst …      being prepared; removed when the database is opened
 //!   imports/NAME/                         finished: renamed, and every file and directory synced
+//!   imports/NAME/tables-2/                their number; a directory, so it outlasts a deletion of files
+//!   imports/NAME.counted/                 it has that number, unlike the imports of releases before 0.4
 //!   imports/NAME/taking-in/               links that RocksDB moves into its own directory
 //! ```
 
@@ -22,7 +24,11 @@ use crate::{Cf, Error, Importer, KeyRange, Result, WriteBatch};
 
 const FOLDER: &str = "imports";
 const UNFINISHED: &str = ".tmp";
+const COUNTED: &str = ".counted";
 const LINKS: &str = "taking-in";
+const COUNT: &str = "tables-";
+
+const INCOMPLETE: Error = Error::Corrupt { what: "import: files are missing from the folder `imports`" };
 
 /// Size of added keys and values at which they go to the thread that writes tables.
 const PART_BYTES: usize = 1 << 20;
@@ -52,7 +58,8 @@ impl RocksEngine {
 
     pub(super) fn remove_import(&self, name: &str) -> Result<()> {
         remove(&self.shared.unfinished(name))?;
-        remove(&self.shared.finished(name))
+        remove(&self.shared.finished(name))?;
+        remove(&self.shared.counted(name))
     }
 
     pub(super) fn finished_imports(&self) -> Result<Vec<String>> {
@@ -61,24 +68,30 @@ impl RocksEngine {
         if folder.try_exists().is_ok_and(|exists| !exists) {
             return Ok(Vec::new());
         }
-        let mut names: Vec<String> = entries(&folder)?.into_iter().filter(|name| !name.ends_with(UNFINISHED)).collect();
+        let mut names = entries(&folder)?;
+        names.retain(|name| !name.ends_with(UNFINISHED) && !name.ends_with(COUNTED));
         names.sort_unstable();
         Ok(names)
     }
 
-    /// Ingests the tables of the import. They lie within `ranges`, which are clear already.
-    pub(super) fn take_in(&self, name: &str, ranges: &[KeyRange<'_>]) -> Result<()> {
+    /// The tables of a finished import, if all are there.
+    pub(super) fn tables_of_import(&self, name: &str) -> Result<Vec<String>> {
         let finished = self.shared.finished(name);
         if !finished.is_dir() {
             return Err(NO_SUCH_IMPORT);
         }
+        let tables = tables_in(&finished)?;
+        let is_whole = finished.join(format!("{COUNT}{}", tables.len())).is_dir();
+        if is_whole || !self.shared.counted(name).is_dir() { Ok(tables) } else { Err(INCOMPLETE) }
+    }
+
+    /// Ingests the `tables` of the import. They lie within `ranges`, which are clear already.
+    pub(super) fn take_in(&self, name: &str, tables: &[String], ranges: &[KeyRange<'_>]) -> Result<()> {
+        let finished = self.shared.finished(name);
         let links = finished.join(LINKS);
         // What an attempt before a crash left.
         remove(&links)?;
         fs::create_dir(&links).map_err(|error| disk(&error))?;
-        let mut tables = entries(&finished)?;
-        tables.retain(|table| table.ends_with(".sst"));
-        tables.sort_unstable();
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         for cf in Cf::DATA {
@@ -116,10 +129,14 @@ impl Importer for RocksImporter {
         if !self.waiting.is_empty() {
             self.pass_on()?;
         }
-        if let Some(writer) = &mut self.writer {
-            writer.end()?;
-        }
+        let written = self.writer.as_mut().map_or(Ok(0), TableWriter::end)?;
         let (from, to) = (self.shared.unfinished(&self.name), self.shared.finished(&self.name));
+        if tables_in(&from)?.len() != written {
+            return Err(Error::Disk(format!("files were removed from {}", from.display())));
+        }
+        for mark in [from.join(format!("{COUNT}{written}")), self.shared.counted(&self.name)] {
+            fs::create_dir(mark).map_err(|error| disk(&error))?;
+        }
         sync_directory(&from)?;
         fs::rename(&from, &to).map_err(|error| disk(&error))?;
         let synced = sync_directory(&self.shared.imports()).and_then(|()| sync_directory(self.shared.db.path()));
@@ -145,6 +162,7 @@ impl Drop for RocksImporter {
         self.writer = None;
         // Finished, it has another name; if it cannot be removed now, the next start does.
         let _ = remove(&self.shared.unfinished(&self.name));
+        let _ = remove_if_orphaned(&self.shared.counted(&self.name));
     }
 }
 
@@ -163,6 +181,10 @@ impl Shared {
         self.imports().join(name)
     }
 
+    fn counted(&self, name: &str) -> PathBuf {
+        self.imports().join(format!("{name}{COUNTED}"))
+    }
+
     fn unfinished(&self, name: &str) -> PathBuf {
         self.imports().join(format!("{name}{UNFINISHED}"))
     }
@@ -176,10 +198,25 @@ impl Shared {
 pub(super) fn clean(directory: &Path) -> Result<()> {
     let folder = directory.join(FOLDER);
     fs::create_dir_all(&folder).map_err(|error| disk(&error))?;
-    for name in entries(&folder)?.iter().filter(|name| name.ends_with(UNFINISHED)) {
-        remove(&folder.join(name))?;
+    for name in entries(&folder)? {
+        if name.ends_with(UNFINISHED) {
+            remove(&folder.join(name))?;
+        } else if name.ends_with(COUNTED) {
+            remove_if_orphaned(&folder.join(name))?;
+        }
     }
     Ok(())
+}
+
+fn remove_if_orphaned(counted: &Path) -> Result<()> {
+    if counted.with_extension("").is_dir() { Ok(()) } else { remove(counted) }
+}
+
+fn tables_in(import: &Path) -> Result<Vec<String>> {
+    let mut tables = entries(import)?;
+    tables.retain(|table| table.starts_with(|first: char| first.is_ascii_digit()) && table.ends_with(".sst"));
+    tables.sort_unstable();
+    Ok(tables)
 }
 
 fn entries(folder: &Path) -> Result<Vec<String>> {

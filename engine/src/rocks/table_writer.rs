@@ -34,8 +34,8 @@ struct Table<'a> {
 #[derive(Debug)]
 pub(super) struct TableWriter {
     parts: Option<SyncSender<WriteBatch>>,
-    thread: Option<JoinHandle<Result<()>>>,
-    outcome: Result<()>,
+    thread: Option<JoinHandle<Result<usize>>>,
+    outcome: Result<usize>,
 }
 
 impl Tables<'_> {
@@ -78,12 +78,12 @@ impl TableWriter {
         let run = move || {
             let mut tables = Tables { options: &options, folder, open: Default::default(), count: 0 };
             incoming.into_iter().try_for_each(|puts| tables.add(&puts))?;
-            tables.open.into_iter().try_for_each(close)
+            tables.open.into_iter().try_for_each(close).map(|()| tables.count)
         };
         let thread = std::thread::Builder::new().name("nokv-tables".to_owned()).spawn(run);
         let thread =
             thread.map_err(|error| Error::Disk(format!("failed to start the table writer thread: {error}")))?;
-        Ok(Self { parts: Some(parts), thread: Some(thread), outcome: Ok(()) })
+        Ok(Self { parts: Some(parts), thread: Some(thread), outcome: Ok(0) })
     }
 
     /// Has puts written, of which those of a column family come in the order of their keys.
@@ -93,15 +93,15 @@ impl TableWriter {
     pub(super) fn write(&mut self, puts: WriteBatch) -> Result<()> {
         match &self.parts {
             Some(parts) if parts.send(puts).is_ok() => Ok(()),
-            _ => self.end(),
+            _ => self.end().map(drop),
         }
     }
 
-    /// Waits until all tables are written.
+    /// Waits until all tables are written, and returns their number.
     ///
     /// # Errors
     /// If one could not be, now or earlier.
-    pub(super) fn end(&mut self) -> Result<()> {
+    pub(super) fn end(&mut self) -> Result<usize> {
         self.parts = None;
         if let Some(thread) = self.thread.take() {
             let stopped = Err(Error::Disk("the table writer thread has stopped".to_owned()));

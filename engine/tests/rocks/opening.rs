@@ -194,3 +194,55 @@ fn imports_go_on_after_their_folder_was_removed() {
     engine.importer("one").unwrap().finish().unwrap();
     assert_eq!(engine.imports().unwrap(), ["one"]);
 }
+
+/// Ingests an import after `change` was made to its folder, and a restart. Returns whether its last key is there.
+fn ingest_after(change: impl Fn(&Path)) -> Result<bool, Error> {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    let mut importer = engine.importer("one").unwrap();
+    Cf::DATA.into_iter().for_each(|cf| importer.add(cf, b"k", b"v").unwrap());
+    importer.finish().unwrap();
+    change(&directory.path().join("imports/one"));
+    drop(engine);
+    let engine = open(directory.path()).unwrap();
+    engine.ingest("one", &[KeyRange::new(b"a", b"z")])?;
+    engine.discard_import("one")?;
+    assert_eq!(fs::read_dir(directory.path().join("imports")).unwrap().count(), 0);
+    Ok(engine.get(Cf::RawV2, b"k")?.is_some())
+}
+
+/// Returns how many entries of `folder` it has removed.
+fn remove_entries(folder: &Path, is_removed: fn(&Path) -> bool) -> usize {
+    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).filter(|path| is_removed(path));
+    entries.map(|path| fs::remove_file(&path).or_else(|_| fs::remove_dir(&path)).unwrap()).count()
+}
+
+#[test]
+fn an_import_that_has_lost_tables_is_refused() {
+    let is_first: fn(&Path) -> bool = |path| path.to_string_lossy().ends_with("-000000.sst");
+    for is_removed in [is_first, Path::is_file, Path::exists] {
+        let refused = ingest_after(|import| assert_ne!(remove_entries(import, is_removed), 0));
+        assert!(matches!(refused, Err(Error::Corrupt { .. })), "{refused:?}");
+    }
+    assert!(ingest_after(|import| fs::write(import.join("._2-000000.sst"), "of macOS").unwrap()).unwrap());
+    let as_of_release_0_3 = |import: &Path| {
+        remove_entries(import, Path::is_dir);
+        fs::remove_dir(import.with_extension("counted")).unwrap();
+    };
+    assert!(ingest_after(as_of_release_0_3).unwrap());
+}
+
+#[test]
+fn an_import_that_loses_a_table_while_it_is_written_does_not_finish() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path()).unwrap();
+    let mut importer = engine.importer("one").unwrap();
+    let (unfinished, value) = (directory.path().join("imports/one.tmp"), vec![0; 1 << 20]);
+    // The queue to the thread that writes tables is bounded.
+    let removed = (0..=u8::MAX).any(|key| {
+        importer.add(Cf::Default, &[key], &value).unwrap();
+        remove_entries(&unfinished, Path::is_file) > 0
+    });
+    assert!(removed && importer.finish().is_err());
+    assert_eq!(fs::read_dir(directory.path().join("imports")).unwrap().count(), 0);
+}

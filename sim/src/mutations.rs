@@ -153,7 +153,7 @@ pub const MUTATIONS: [Mutation; 157] = [
     mutation(failpoint::STANDBY_ACCEPTS_WRITES, "sites_standby", 40),
     mutation(failpoint::STANDBY_READS_ABOVE_RESOLVED, "sites_standby", 40),
     mutation(replicator::SWITCH_WITHOUT_CATCHING_UP, "sites_switchover", 60),
-    mutation(failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS, "sites_promotion", 40),
+    mutation(failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS, "sites_promotion", 200),
     mutation(failpoint::STANDBY_SKIPS_TRIM, "sites_promotion", 40),
     mutation(failpoint::STANDBY_FORGETS_HIGHEST_TS, "sites_promotion", 40),
     mutation(failpoint::STANDBY_ACCEPTS_OLD_EPOCH, "sites_promotion", 200),

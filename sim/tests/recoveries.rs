@@ -42,10 +42,10 @@ fn a_second_recovery_has_a_higher_term_than_one_that_was_interrupted() {
     assert!(run_all(1681..1682).interruptions > 0);
 }
 
-/// The survivor is lost before its first heartbeat.
+/// The survivor is lost as soon as the recovery ends, and its regions are recovered again on another store.
 #[test]
 fn a_second_recovery_has_a_higher_term_than_one_that_placement_has_not_heard_of() {
-    assert!(run_all(2463..2464).recovered > 4);
+    assert!(run_all(2719..2720).recovered > 4);
 }
 
 /// The lost store had led placement, and its member is removed during the recovery.

@@ -36,6 +36,8 @@ struct Model {
     contested: Option<u64>,
     earlier_recoveries: u64,
     newest_commit: u64,
+    /// The terms of the regions that were rewritten or created.
+    terms: RefCell<Vec<u64>>,
 }
 
 fn region(replica: &ReplicaReport) -> &Region {
@@ -213,10 +215,12 @@ impl Cluster for Model {
                 assert_eq!(replica.applied_index, replica.last_index);
                 assert!(!has_rival || rewrite.regions.iter().all(|it| it.id != key.1), "two survivors");
                 replica.set_state(State::Removed);
+                self.terms.borrow_mut().push(rewrite.term);
                 (rewrite.regions, replica.last_term)
             }
             (Action::Create(create), None) => {
                 self.floors.borrow_mut().insert(key, 0);
+                self.terms.borrow_mut().push(create.term);
                 (Vec::from_iter(create.region), 0)
             }
             other => panic!("{other:?}"),
@@ -424,6 +428,26 @@ fn a_created_region_is_reported_by_a_later_recovery_too() {
         recover_all(&model, &recovery, &mut Rng::with_seed(1)).recovered[0].is_empty
     };
     assert_eq!([(0, 0), (0, 5), (1, 0), (1, 5)].map(is_empty), [true; 4]);
+}
+
+/// The survivor of the first is lost before its first heartbeat, so no other store has seen what it was given.
+#[test]
+fn a_second_recovery_has_higher_terms_and_epochs_than_one_that_nobody_has_heard_of() {
+    for seed in 0..100 {
+        let mut random = Rng::with_seed(seed);
+        let before = Model::new(&mut random);
+        let mut given = |earlier_recoveries, survivor| {
+            let model = Model { earlier_recoveries, ..before.clone() };
+            model.replicas.borrow_mut().retain(|(store, _), _| *store == survivor);
+            let lost = (1..=STORES).filter(|store| *store != survivor).collect();
+            let recovery = Recovery { stores: vec![survivor], lost, accept_loss: true };
+            let recovered = recover_all(&model, &recovery, &mut random).recovered;
+            let epochs = recovered.iter().map(|it| it.region.epoch()).flat_map(|it| [it.version, it.conf_ver]);
+            Vec::from_iter(epochs.chain(model.terms.take()))
+        };
+        let (first, second) = (given(0, 1), given(1, 2));
+        assert!(first.iter().max().unwrap() < second.iter().min().unwrap(), "seed {seed}: {first:?} {second:?}");
+    }
 }
 
 #[test]

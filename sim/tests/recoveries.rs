@@ -42,9 +42,9 @@ fn a_second_recovery_has_a_higher_term_than_one_that_was_interrupted() {
     assert!(run_all(1681..1682).interruptions > 0);
 }
 
-/// The survivor is lost as soon as the recovery ends, and its regions are recovered again on another store.
+/// `placement/tests/recovery.rs` has the case that nobody has heard of the first recovery.
 #[test]
-fn a_second_recovery_has_a_higher_term_than_one_that_placement_has_not_heard_of() {
+fn the_regions_of_a_survivor_that_is_lost_at_once_are_recovered_again() {
     assert!(run_all(2719..2720).recovered > 4);
 }
 

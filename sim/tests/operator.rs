@@ -25,9 +25,3 @@ fn every_command_succeeds_and_is_refused_without_breaking_a_rule() {
 fn the_same_seed_gives_the_same_commands() {
     (0..4).for_each(|seed| assert_eq!(run(&options(seed)), run(&options(seed))));
 }
-
-#[test]
-fn a_cluster_in_a_drill_may_rejoin_one_that_was_really_promoted() {
-    let (report, _) = run(&options(284_005));
-    assert_eq!(report.violation, None, "{report}");
-}

@@ -392,3 +392,9 @@ fn a_slow_follower_keeps_few_snapshots() {
     passes(281721, scenario("sites_stalled"), 3);
     tested("raftstore/tests/repair.rs", "snapshots_do_not_pile_up_behind_a_stalled_apply_loop");
 }
+
+/// After a start from old disks both ends were promoted, one of them in a drill. The model forbade that one to rejoin.
+#[test]
+fn a_cluster_in_a_drill_may_rejoin_one_that_was_really_promoted() {
+    passes(284005, scenario("operator"), 20);
+}

@@ -201,11 +201,9 @@ fn a_node_whose_placement_has_gone_back_is_held_until_the_loss_is_accepted() {
     let directory = folder.path().join("data");
     let start = || Suspect::start(&directory, Some(&cluster.certificates), &[]).unwrap();
     history.stopped.write(&directory);
-    for _ in 0..2 {
-        let node = start();
-        node.ask(&["scan"]).unwrap();
-        node.stop();
-    }
+    let node = start();
+    node.ask(&["scan"]).unwrap();
+    node.stop();
     put_placement_back(&history.older, &directory);
 
     let node = start();

@@ -215,6 +215,17 @@ nodes_wait_leaders() {
   printf '%s\n' "$regions"
 }
 
+# nodes_wait_placement COUNT SECONDS: waits until so many stores are voters of placement. They can be added later than
+# the replicas of all regions, and until then the cluster depends on its first node.
+nodes_wait_placement() {
+  local deadline=$((SECONDS + $2))
+  until { "$NOKV" cluster status "${FIND[@]}" --json --timeout 10 9>&- || true; } 2>>"$WORKDIR/logs/status.log" |
+    python3 -B "$NODES_LIB/cluster_table.py" is hosted "$1" 2>/dev/null; do
+    ((SECONDS < deadline)) || { nodes_say "after $2 s placement is not hosted by $1 stores" && return 1; }
+    sleep 0.2
+  done
+}
+
 # Sends a node a signal that ends it at once, as kill -9 does, and waits until it is gone.
 nodes_kill() {
   local pid=${NODE_PID[$1]}

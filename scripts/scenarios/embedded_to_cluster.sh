@@ -78,6 +78,7 @@ for name in "${NODES[@]:1}"; do
 done
 FIND=(--addr "$(for name in "${NODES[@]}"; do printf '%s,' "${NODE_LISTENS[$name]%% *}"; done | sed 's/,$//')")
 until_whole
+nodes_wait_placement 3 "$CHANGE_SECONDS"
 status | python3 "$NODES_LIB/cluster_table.py" topology >"$WORKDIR/live.json"
 python3 "$NODES_LIB/topology.py" replicas "$WORKDIR/live.json" 120
 say "the first node is lost permanently"

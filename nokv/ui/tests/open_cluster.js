@@ -162,7 +162,10 @@ test("a killed store appears within ten seconds, and its regions say why they ar
   await page.screenshot({ path: `${given("SCREENSHOTS")}/killed-store.png` });
   await page.getByRole("link", { name: "Show unhealthy regions" }).click();
   await page.getByText("1–32 of 32").waitFor();
-  assert.ok((await cells(page, "Regions")).every((row) => row[7].includes("Store 3 is disconnected")));
+  // If the store led placement, the new leader gives it three heartbeats before it counts as disconnected.
+  await eventually(async () => {
+    for (const row of await cells(page, "Regions")) assert.match(row[7], /Store 3 is disconnected/);
+  });
   await page.setViewportSize({ width: 1366, height: 768 });
   assert.equal(await page.locator(".scroll").evaluate((it) => it.scrollWidth - it.clientWidth), 0);
 });

@@ -215,13 +215,13 @@ nodes_wait_leaders() {
   printf '%s\n' "$regions"
 }
 
-# nodes_wait_placement COUNT SECONDS: waits until so many stores are voters of placement. They can be added later than
-# the replicas of all regions, and until then the cluster depends on its first node.
-nodes_wait_placement() {
-  local deadline=$((SECONDS + $2))
+# nodes_wait_state SECONDS STATE...: waits until `cluster_table.py is STATE...` holds. A cluster that is `whole` can
+# still depend on its first node, because placement's voters (`hosted 3`) may be added later than all replicas.
+nodes_wait_state() {
+  local deadline=$((SECONDS + $1))
   until { "$NOKV" cluster status "${FIND[@]}" --json --timeout 10 9>&- || true; } 2>>"$WORKDIR/logs/status.log" |
-    python3 -B "$NODES_LIB/cluster_table.py" is hosted "$1" 2>/dev/null; do
-    ((SECONDS < deadline)) || { nodes_say "after $2 s placement is not hosted by $1 stores" && return 1; }
+    python3 -B "$NODES_LIB/cluster_table.py" is "${@:2}" 2>/dev/null; do
+    ((SECONDS < deadline)) || { nodes_say "after $1 s the cluster has not reached the state: ${*:2}" && return 1; }
     sleep 0.2
   done
 }

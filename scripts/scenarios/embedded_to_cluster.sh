@@ -35,15 +35,6 @@ source "$ROOT/scripts/lib/build.sh"
 # Without status 0 as long as something is missing, which is looked for here.
 status() { "$NOKV" cluster status "${FIND[@]}" --json --timeout 10 2>>"$WORKDIR/logs/status.log" 9>&- || true; }
 
-# Waits until no replica is missing and nothing is under way.
-until_whole() {
-  local deadline=$((SECONDS + CHANGE_SECONDS))
-  until status | python3 "$NODES_LIB/cluster_table.py" is whole 2>/dev/null; do
-    ((SECONDS < deadline)) || { nodes_say "after $CHANGE_SECONDS s replicas are still missing" && return 1; }
-    sleep 0.5
-  done
-}
-
 # Reads every key, and compares it with what the program wrote.
 read_all() {
   "$NOKV" scan "${FIND[@]}" --limit 100000 --timeout 60 >"$WORKDIR/found"
@@ -77,8 +68,8 @@ for name in "${NODES[@]:1}"; do
   nodes_wait_ready "$name" 60
 done
 FIND=(--addr "$(for name in "${NODES[@]}"; do printf '%s,' "${NODE_LISTENS[$name]%% *}"; done | sed 's/,$//')")
-until_whole
-nodes_wait_placement 3 "$CHANGE_SECONDS"
+nodes_wait_state "$CHANGE_SECONDS" whole
+nodes_wait_state "$CHANGE_SECONDS" hosted 3
 status | python3 "$NODES_LIB/cluster_table.py" topology >"$WORKDIR/live.json"
 python3 "$NODES_LIB/topology.py" replicas "$WORKDIR/live.json" 120
 say "the first node is lost permanently"

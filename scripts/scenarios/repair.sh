@@ -99,7 +99,7 @@ until COUNTS=$(counts) && [[ $COUNTS == "$REGIONS 0" ]] && (($(full_stores) == 3
   sleep 0.25
 done
 echo "three replicas of $REGIONS regions after $(seconds $(($(now_ms) - BEGAN))) s"
-nodes_wait_placement 3 60
+nodes_wait_state 60 hosted 3
 # The new replicas must hold the data: they serve it without the first node.
 nodes_kill store-1
 FOUND=$("$NOKV" scan key- key. --limit "$REGIONS" --addr "${NODE_LISTENS[store-2]%% *}" --timeout 60 | grep -c '^key-')

@@ -1,4 +1,4 @@
-//! Mistakes after a loss of data, for the simulator to find.
+//! Mistakes after a loss of data or a change of peers, for the simulator to find.
 //! They are switched on by `nokv_engine::failpoint`, and compiled in only with its feature.
 
 pub use nokv_client::failpoints::COMMIT_ACROSS_LOSS;
@@ -11,3 +11,6 @@ pub const SERVE_BEFORE_RECEIPT: &str = "histories: serve before the receipt is c
 
 /// A former primary serves reads after it is fenced.
 pub const READ_WHILE_FENCED: &str = "histories: serve reads while fenced";
+
+/// NoKV's Go client is sent to a leader that is not among the peers that it knows.
+pub const NAME_UNKNOWN_LEADER: &str = "name a leader that the Go client lacks";

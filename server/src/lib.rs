@@ -16,7 +16,7 @@
 //! * `admin/`: what is done to regions on request; `region_ids.rs`: ids that were never used before.
 //! * `dashboard/`: the samples and the key map that the dashboard shows.
 //! * `doctor/`: the verdicts of `nokv doctor`.
-//! * `failpoints.rs`: planted bugs around a loss of data.
+//! * `failpoints.rs`: planted bugs around a loss of data or a change of peers.
 //! * `feed/`: the change feed of a region, and log backup.
 //! * `fence/`: recovery from a lost majority: the recovery number, and the services that `nokv recover` calls.
 //! * `maintenance/`: the decisions of `nokv recover` and `nokv store can-stop`.

@@ -6,6 +6,7 @@ mod backup;
 mod cluster;
 mod consistency;
 mod disks;
+mod go_client;
 mod health;
 mod leaks;
 mod members;

@@ -84,7 +84,7 @@ async fn a_scan_passes_over_the_keys_of_spaces() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off", "--region-min-mib", "0"]);
     let writer = node.client();
-    let plain: [&[u8]; 3] = [b"apple", b"\xffNL", b"\xff\xff"];
+    let plain: [&[u8]; 3] = [b"apple", b"\xffNL", b"\xff\xfe"];
     for name in plain {
         writer.put(name, "plain").await.unwrap();
     }
@@ -122,6 +122,25 @@ async fn a_scan_passes_over_the_keys_of_spaces() {
             assert_eq!(found, plain[..limit.min(3)], "split: {is_split}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_page_after_which_the_client_would_wrap_around_is_refused() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let writer = node.client();
+    let mut store = TinyKvClient::connect(format!("http://{}", node.address)).await.unwrap();
+    let mut scan = async |limit| {
+        let context = Some(pb::Context { region_id: 1, ..Default::default() });
+        let request = Some(pb::ScanRequest { limit, ..Default::default() });
+        let answer = store.kv_scan(pb::KvScanRequest { context, request }).await.map_err(|status| status.code())?;
+        Ok(answer.into_inner().response.unwrap().kvs.len())
+    };
+    writer.put(b"a\xff", "1").await.unwrap();
+    assert_eq!(scan(3).await, Ok(1));
+    writer.put(b"\xff\xff", "2").await.unwrap();
+    assert_eq!(scan(2).await, Ok(2));
+    assert_eq!(scan(3).await, Err(Code::FailedPrecondition));
 }
 
 #[tokio::test]

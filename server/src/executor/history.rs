@@ -36,9 +36,13 @@ impl<E: Engine> Executor<E> {
         Self { lineage: has_placement.then(Arc::default), disk_check: Arc::new(DiskCheck::new(has_placement)), ..self }
     }
 
+    pub(crate) fn has_placement(&self) -> bool {
+        self.lineage.is_some()
+    }
+
     /// The start of the transaction for which `command` changes keys, if data may have been lost since.
     pub(super) fn doubtful_start(&self, region: RegionId, command: &impl WriteCommand) -> Option<Timestamp> {
-        let start_ts = command.locks_for().filter(|it| self.lineage.is_some() && !it.is_counter())?;
+        let start_ts = command.locks_for().filter(|it| self.has_placement() && !it.is_counter())?;
         let is_old = self.max_ts_sync.clock().now().is_none_or(|now| now > start_ts.later(YOUNG_MS));
         let is_doubtful = (is_old || !self.has_led_since(region, start_ts))
             && command.changed_keys().next().is_some()

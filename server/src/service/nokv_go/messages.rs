@@ -67,13 +67,21 @@ pub(crate) fn by_position(keys: &[Bytes], served: kvrpcpb::BatchGetResponse) -> 
 /// error in the response.
 ///
 /// # Errors
-/// The first lock, or other error.
-pub(crate) fn whole_page(pairs: Vec<kvrpcpb::KvPair>, version: u64) -> Result<pb::ScanResponse, Status> {
+/// The first lock, or other error. A short page whose last key has only `ff` bytes: the client's next key overflows,
+/// and it would scan from the first key again.
+pub(crate) fn whole_page(pairs: Vec<kvrpcpb::KvPair>, limit: u32, version: u64) -> Result<pb::ScanResponse, Status> {
     let kv = |pair: kvrpcpb::KvPair| match pair.error {
         None => Ok(pb::Kv { key: pair.key, value: pair.value, version, ..Default::default() }),
         Some(error) => Err(read_stopped(&error)),
     };
-    Ok(pb::ScanResponse { kvs: pairs.into_iter().map(kv).collect::<Result<_, _>>()?, error: None })
+    let kvs = pairs.into_iter().map(kv).collect::<Result<Vec<_>, _>>()?;
+    if kvs.len() < limit as usize && kvs.last().is_some_and(|last| last.key.iter().all(|byte| *byte == 0xff)) {
+        return Err(Status::failed_precondition(
+            "the scan reaches a key that has only ff bytes, after which this client would restart at the first key; \
+             rename or delete that key, or use a limit that ends the scan there",
+        ));
+    }
+    Ok(pb::ScanResponse { kvs, error: None })
 }
 
 fn read_stopped(error: &kvrpcpb::KeyError) -> Status {
@@ -173,7 +181,7 @@ pub(crate) fn region_error(error: errorpb::Error) -> Result<pb::RegionError, Sta
         || error.store_not_match.is_some()
         || error.mismatch_peer_id.is_some()
     {
-        // Without regions, the client forgets this one and asks placement.
+        // Without regions, the client forgets this one. A read asks placement at once; `Mutate` fails first.
         out.epoch_not_match = Some(pb::EpochNotMatch::default());
     } else if let Some(errorpb::RaftEntryTooLarge { region_id, .. }) = error.raft_entry_too_large {
         // Without a region it stands for any final refusal, such as a standby's.

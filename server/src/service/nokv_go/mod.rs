@@ -5,10 +5,12 @@
 //! | --- | --- |
 //! | `store.rs`, `placement.rs` | `pb.TinyKv`; `pb.PD` |
 //! | `reads.rs`, `writes.rs` | done in the client's place: resolving locks; choosing the commit timestamp |
+//! | `route.rs` | region errors that keep the client's cache usable |
 //! | `messages.rs` | conversion of messages |
 
 pub(super) mod messages;
 pub(super) mod placement;
 mod reads;
+mod route;
 pub(super) mod store;
 mod writes;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use nokv_engine::Engine;
 use nokv_proto::pb::tiny_kv_server::TinyKv;
-use nokv_proto::{errorpb, kvrpcpb, pb};
+use nokv_proto::{kvrpcpb, pb};
 use tonic::{Request, Response, Status};
 
+use super::route::Route;
 use super::{messages, reads, writes};
 use crate::executor::Executor;
 use crate::service::calls::Calls;
@@ -39,10 +40,10 @@ type Answered<T> = Result<Response<T>, Status>;
 
 /// Defines the wire's response from what serves the call: a region error, or what `$answer` makes of the response.
 macro_rules! respond {
-    ($response:ident, $served:expr, $answer:expr) => {{
+    ($response:ident, $route:ident, $served:expr, $answer:expr) => {{
         let mut served = $served.await?;
         let region_error = served.region_error.take();
-        let (response, region_error) = either(region_error, || $answer(served))?;
+        let (response, region_error) = $route.either(region_error, || $answer(served))?;
         Ok(Response::new(pb::$response { response, region_error }))
     }};
 }
@@ -52,11 +53,12 @@ tonic_service!(
         async fn kv_get(&self, request: Request<pb::KvGetRequest>) -> Answered<pb::KvGetResponse> {
             let scope = scope_of(&request)?;
             let pb::KvGetRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let pb::GetRequest { key, version } = present(request)?;
             let (context, version) = (context.map(messages::context), newest_if_zero(version));
             let request = kvrpcpb::GetRequest { context, key, version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_get, &scope, request, reads::get);
-            respond!(KvGetResponse, served, |served: kvrpcpb::GetResponse| {
+            respond!(KvGetResponse, route, served, |served: kvrpcpb::GetResponse| {
                 let error = messages::optional_key_error(served.error);
                 pb::GetResponse { value: served.value, not_found: served.not_found, error, expires_at: 0 }
             })
@@ -65,6 +67,7 @@ tonic_service!(
         async fn kv_batch_get(&self, request: Request<pb::KvBatchGetRequest>) -> Answered<pb::KvBatchGetResponse> {
             let scope = scope_of(&request)?;
             let pb::KvBatchGetRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let requests = present(request)?.requests;
             let version = requests.first().map_or(0, |first| first.version);
             if requests.iter().any(|each| each.version != version) {
@@ -77,13 +80,15 @@ tonic_service!(
             let request = kvrpcpb::BatchGetRequest { context, keys: keys.clone(), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_batch_get, &scope, request, reads::batch_get);
             let mut served = served.await?;
-            let (response, region_error) = either(served.region_error.take(), || messages::by_position(&keys, served))?;
+            let (response, region_error) =
+                route.either(served.region_error.take(), || messages::by_position(&keys, served))?;
             Ok(Response::new(pb::KvBatchGetResponse { response: response.transpose()?, region_error }))
         }
 
         async fn kv_scan(&self, request: Request<pb::KvScanRequest>) -> Answered<pb::KvScanResponse> {
             let scope = scope_of(&request)?;
             let pb::KvScanRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let pb::ScanRequest { start_key, limit, version, include_start, reverse } = present(request)?;
             if reverse {
                 return Err(Status::invalid_argument("reverse scans are not supported by this protocol; scan forward"));
@@ -98,13 +103,15 @@ tonic_service!(
             let request =
                 kvrpcpb::ScanRequest { context, start_key, limit: limit.max(1), version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_scan, &scope, request, reads::scan).await?;
-            let (response, region_error) = either(served.region_error, || messages::whole_page(served.pairs, version))?;
+            let (response, region_error) =
+                route.either(served.region_error, || messages::whole_page(served.pairs, limit, version))?;
             Ok(Response::new(pb::KvScanResponse { response: response.transpose()?, region_error }))
         }
 
         async fn kv_prewrite(&self, request: Request<pb::KvPrewriteRequest>) -> Answered<pb::KvPrewriteResponse> {
             let scope = scope_of(&request)?;
             let pb::KvPrewriteRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let request = present(request)?;
             let mutations =
                 request.mutations.into_iter().enumerate().map(messages::mutation).collect::<Result<_, _>>()?;
@@ -120,7 +127,7 @@ tonic_service!(
                 ..Default::default()
             };
             let served = self.executor.serve_measured(&self.calls.kv_prewrite, &scope, request, writes::prewrite);
-            respond!(KvPrewriteResponse, served, |served: kvrpcpb::PrewriteResponse| {
+            respond!(KvPrewriteResponse, route, served, |served: kvrpcpb::PrewriteResponse| {
                 pb::PrewriteResponse { errors: served.errors.into_iter().map(messages::key_error).collect() }
             })
         }
@@ -128,11 +135,12 @@ tonic_service!(
         async fn kv_commit(&self, request: Request<pb::KvCommitRequest>) -> Answered<pb::KvCommitResponse> {
             let scope = scope_of(&request)?;
             let pb::KvCommitRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let pb::CommitRequest { keys, start_version, commit_version } = present(request)?;
             let context = context.map(messages::context);
             let request = kvrpcpb::CommitRequest { context, keys, start_version, commit_version, ..Default::default() };
             let served = self.executor.serve_measured(&self.calls.kv_commit, &scope, request, writes::commit);
-            respond!(KvCommitResponse, served, |served: kvrpcpb::CommitResponse| {
+            respond!(KvCommitResponse, route, served, |served: kvrpcpb::CommitResponse| {
                 pb::CommitResponse { error: messages::optional_key_error(served.error) }
             })
         }
@@ -143,12 +151,13 @@ tonic_service!(
         ) -> Answered<pb::KvBatchRollbackResponse> {
             let scope = scope_of(&request)?;
             let pb::KvBatchRollbackRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let pb::BatchRollbackRequest { keys, start_version } = present(request)?;
             let context = context.map(messages::context);
             let request = kvrpcpb::BatchRollbackRequest { context, keys, start_version, ..Default::default() };
             let served =
                 self.executor.serve_measured(&self.calls.kv_batch_rollback, &scope, request, txn_write::batch_rollback);
-            respond!(KvBatchRollbackResponse, served, |served: kvrpcpb::BatchRollbackResponse| {
+            respond!(KvBatchRollbackResponse, route, served, |served: kvrpcpb::BatchRollbackResponse| {
                 pb::BatchRollbackResponse { error: messages::optional_key_error(served.error) }
             })
         }
@@ -160,6 +169,7 @@ tonic_service!(
         ) -> Answered<pb::KvResolveLockResponse> {
             let scope = scope_of(&request)?;
             let pb::KvResolveLockRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let pb::ResolveLockRequest { start_version, commit_version, keys } = present(request)?;
             if keys.is_empty() {
                 let response = Some(pb::ResolveLockResponse::default());
@@ -171,7 +181,7 @@ tonic_service!(
                 kvrpcpb::ResolveLockRequest { context, keys, start_version, commit_version, ..Default::default() };
             let served =
                 self.executor.serve_measured(&self.calls.kv_resolve_lock, &scope, request, writes::resolve_lock);
-            respond!(KvResolveLockResponse, served, |served: kvrpcpb::ResolveLockResponse| {
+            respond!(KvResolveLockResponse, route, served, |served: kvrpcpb::ResolveLockResponse| {
                 let error = messages::optional_key_error(served.error);
                 pb::ResolveLockResponse { resolved_locks: if error.is_none() { resolved } else { 0 }, error }
             })
@@ -183,6 +193,7 @@ tonic_service!(
         ) -> Answered<pb::KvCheckTxnStatusResponse> {
             let scope = scope_of(&request)?;
             let pb::KvCheckTxnStatusRequest { context, request } = request.into_inner();
+            let route = Route::of(&self.executor, context.as_ref());
             let request = present(request)?;
             let request = kvrpcpb::CheckTxnStatusRequest {
                 context: context.map(messages::context),
@@ -200,7 +211,7 @@ tonic_service!(
                 request,
                 txn_write::check_or_finish_txn,
             );
-            respond!(KvCheckTxnStatusResponse, served, |served: kvrpcpb::CheckTxnStatusResponse| {
+            respond!(KvCheckTxnStatusResponse, route, served, |served: kvrpcpb::CheckTxnStatusResponse| {
                 pb::CheckTxnStatusResponse {
                     // The numbers are the same; the others come with pessimistic locks alone.
                     action: messages::status_action(&served).into(),
@@ -216,17 +227,6 @@ tonic_service!(
 /// NoKV's Rust client never uses this protocol, whatever the user agent says.
 fn scope_of<T>(request: &Request<T>) -> Result<RequestScope, Status> {
     RequestScope::of(request).map(RequestScope::of_foreign_client)
-}
-
-/// The two members of a response, of which one is set.
-fn either<T>(
-    region_error: Option<Box<errorpb::Error>>,
-    answer: impl FnOnce() -> T,
-) -> Result<(Option<T>, Option<pb::RegionError>), Status> {
-    match region_error {
-        Some(error) => Ok((None, Some(messages::region_error(*error)?))),
-        None => Ok((Some(answer()), None)),
-    }
 }
 
 fn present<T>(request: Option<T>) -> Result<T, Status> {

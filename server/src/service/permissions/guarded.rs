@@ -11,7 +11,8 @@ use nokv_access::{Action, KeySpace, Right, Rights};
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::{Timestamp, WaitFor};
 use nokv_proto::kvrpcpb::{CheckLeaderRequest, CheckLeaderResponse, UnsafeDestroyRangeRequest};
-use nokv_raftstore::RequestContext;
+use nokv_raftstore::read_delegate::DelegateState;
+use nokv_raftstore::{RegionId, RequestContext};
 use prost::Message;
 use tokio::time::Instant;
 use tonic::Status;
@@ -184,6 +185,14 @@ impl<E: Engine> GuardedExecutor<E> {
 impl<E: Engine> GuardedExecutor<E> {
     pub(in crate::service) fn held_responses(&self) -> usize {
         self.executor.held_commits().0
+    }
+
+    pub(in crate::service) fn has_placement(&self) -> bool {
+        self.executor.has_placement()
+    }
+
+    pub(in crate::service) fn replica(&self, region: RegionId) -> Option<Arc<DelegateState>> {
+        self.executor.raftstore().region(region).map(|status| status.state)
     }
 
     pub(in crate::service) fn safe_ts(&self, range: KeyRange<'_>) -> Timestamp {

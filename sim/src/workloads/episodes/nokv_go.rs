@@ -12,6 +12,7 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::pb::{self, tiny_kv_server::TinyKv as _};
 use nokv_server::service::RequestScope;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::mutate::Versions;
@@ -35,6 +36,15 @@ pub(super) struct NokvGoClient {
     link: Arc<ClientLink>,
     /// For regions and timestamps.
     placement: Arc<TikvClient>,
+    /// The peers of each region, which only `epoch_not_match` renews.
+    cached: Arc<Mutex<BTreeMap<u64, Peers>>>,
+}
+
+/// A region's peers as the client knows them.
+#[derive(Clone, Debug)]
+struct Peers {
+    conf_ver: u64,
+    stores: Vec<u64>,
 }
 
 /// Defines methods that send a request to the region of a key, and return the response and that region's end.
@@ -45,14 +55,14 @@ macro_rules! calls {
                 node.go.$method(RequestScope::unrestricted().request(request)).await
             };
             for _ in 0..TRIES {
-                let (context, address, end) = self.route(key).await?;
+                let (context, peers, address, end) = self.route(key).await?;
+                let region = context.region_id;
                 let request = pb::$envelope { context: Some(context), request: Some(request.clone()) };
                 let call = self.link.call(&address, concat!("pb.", stringify!($method)), request, serve);
                 let answer = timeout(TIMEOUT, call).await.ok()?.inspect_err(|error| self.failed(error)).ok()?;
                 match answer.region_error {
                     None => return Some((answer.response.unwrap_or_default(), end)),
-                    Some(error) if error.not_leader.is_some() || error.epoch_not_match.is_some() => {}
-                    Some(_) => break,
+                    Some(error) => self.follow(region, &peers, error)?,
                 }
             }
             None
@@ -62,7 +72,7 @@ macro_rules! calls {
 
 impl NokvGoClient {
     pub(super) fn new(world: &Arc<World>, link: Arc<ClientLink>, placement: Arc<TikvClient>) -> Self {
-        NokvGoClient { world: world.clone(), link, placement }
+        NokvGoClient { world: world.clone(), link, placement, cached: Arc::default() }
     }
 
     calls! {
@@ -75,15 +85,35 @@ impl NokvGoClient {
         kv_resolve_lock: KvResolveLockRequest, ResolveLockRequest => ResolveLockResponse;
     }
 
-    async fn route(&self, key: &[u8]) -> Option<(pb::Context, String, Bytes)> {
+    async fn route(&self, key: &[u8]) -> Option<(pb::Context, Peers, String, Bytes)> {
         let (region, peer) = self.placement.locate(key).await?;
+        let (epoch, stores) = (region.region_epoch?, region.peers.iter().map(|peer| peer.store_id).collect());
+        let peers = self.cached.lock().entry(region.id).or_insert(Peers { conf_ver: epoch.conf_ver, stores }).clone();
         let context = pb::Context {
             region_id: region.id,
-            region_epoch: region.region_epoch.map(|it| pb::RegionEpoch { conf_ver: it.conf_ver, version: it.version }),
+            region_epoch: Some(pb::RegionEpoch { conf_ver: peers.conf_ver, version: epoch.version }),
             peer: Some(pb::RegionPeer { store_id: peer.store_id, peer_id: peer.id }),
             ..Default::default()
         };
-        Some((context, format!("store-{}", peer.store_id), Key::first_from(&region.end_key).into()))
+        Some((context, peers, format!("store-{}", peer.store_id), Key::first_from(&region.end_key).into()))
+    }
+
+    /// Learns from the error of a request that was sent with `peers`. `None` if the client does not try again.
+    fn follow(&self, region: u64, peers: &Peers, error: pb::RegionError) -> Option<()> {
+        if let Some(pb::NotLeader { leader, .. }) = error.not_leader {
+            let unknown = leader.filter(|leader| !peers.stores.contains(&leader.store_id));
+            if unknown.is_some() && self.world.options.placement.is_some() {
+                self.world.violate("the Go client can follow a leader", format!("{unknown:?} of {region}: {peers:?}"));
+            }
+            return Some(());
+        }
+        let (regions, mut cached) = (error.epoch_not_match?.regions, self.cached.lock());
+        cached.remove(&region);
+        for region in regions {
+            let stores = region.peers.iter().map(|peer| peer.store_id).collect();
+            cached.insert(region.id, Peers { conf_ver: region.epoch_conf_version, stores });
+        }
+        Some(())
     }
 
     fn failed(&self, error: &RpcError) {

@@ -23,7 +23,7 @@ fn ask(node: &Node, words: &[&str]) -> String {
     node.does(words).trim_end().to_owned()
 }
 
-fn unpack(name: &str, dir: &Path) {
+pub fn unpack(name: &str, dir: &Path) {
     let archive = format!("{}/tests/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let unpacked = Command::new("tar").args(["xzf", &archive, "-C"]).arg(dir).status().unwrap();
     assert!(unpacked.success());

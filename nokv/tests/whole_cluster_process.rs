@@ -84,6 +84,8 @@ fn stores_come_get_data_and_leave_again() {
     // With three left and three replicas, the next may not.
     let (code, _, said) = first.run(&["store", "remove", &id(&stores[1]).to_string()]);
     assert_eq!(code, 1, "{said}");
+    let (code, _, said) = first.run(&["store", "remove", &leaves.to_string()]);
+    assert!(code == 1 && said.contains("already permanently removed") && !said.contains("directory"), "{said}");
     // And the id of the one that left is never used again.
     let at = ids.iter().position(|id| *id == leaves).unwrap();
     // The others stay: it takes a majority of placement to say so.

@@ -104,7 +104,9 @@ async fn control(cluster: &ClusterArgs, id: u64, action: Action) -> Result<Job, 
         let request = ControlJobRequest { cluster_id: leader.cluster_id, id, action: action.into() };
         JobsClient::new(leader.channel()).control_job(request).await.map_err(or_too_old)
     };
-    cluster.placement()?.ask_new_call(call).await
+    let placement = cluster.placement()?;
+    let asked = placement.ask_new_call(call);
+    if action == Action::CheckCancel { asked.await } else { placement.change(asked).await }
 }
 
 fn or_too_old(status: Status) -> Status {

@@ -55,7 +55,7 @@ impl ClusterArgs {
         &self,
         call: impl AsyncFnOnce(NamesClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        let leader = self.placement()?.ask(|leader| std::future::ready(Ok(Response::new(leader)))).await?;
+        let leader = self.placement()?.leader().await?;
         let response = timeout_at(self.deadline(), call(NamesClient::new(leader.channel()))).await;
         let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         response.map(Response::into_inner).map_err(|status| match status.code() {

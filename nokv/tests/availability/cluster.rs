@@ -68,6 +68,10 @@ impl Cluster {
         self.nodes[store - 1].running = None;
     }
 
+    pub fn signal(&self, store: usize, name: &str) {
+        self.running(store).signal(name);
+    }
+
     /// Shuts a node down gracefully, and waits for its end.
     pub fn terminate(&mut self, store: usize) {
         self.running(store).stop();

@@ -16,4 +16,5 @@ mod readiness;
 mod readiness_model;
 mod recovery;
 mod settings;
+mod unanswered;
 mod upgrade;

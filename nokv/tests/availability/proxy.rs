@@ -1,6 +1,7 @@
 //! A TCP proxy on loopback in front of one node. Cutting it ends the connections to the node, and leaves those that the
 //! node has opened.
 
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
@@ -16,8 +17,25 @@ pub struct Proxy {
 struct State {
     target: Option<String>,
     is_cut: bool,
+    /// It is cut when a client sends these bytes.
+    trigger: Option<&'static [u8]>,
     is_dropped: bool,
     connections: Vec<TcpStream>,
+}
+
+impl State {
+    fn cut(&mut self) {
+        self.is_cut = true;
+        self.connections.drain(..).for_each(|connection| drop(connection.shutdown(Shutdown::Both)));
+    }
+
+    fn lets_pass(&mut self, sent: &[u8]) -> bool {
+        let is_hit = self.trigger.take_if(|it| sent.windows(it.len()).any(|part| part == *it)).is_some();
+        if is_hit {
+            self.cut();
+        }
+        !is_hit
+    }
 }
 
 impl Proxy {
@@ -25,17 +43,17 @@ impl Proxy {
     pub fn new() -> Proxy {
         let listener = TcpListener::bind(reserved_address()).unwrap();
         let proxy = Proxy { address: listener.local_addr().unwrap().to_string(), state: Arc::default() };
-        let state = proxy.state.clone();
+        let shared = proxy.state.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().filter_map(Result::ok) {
-                let mut state = state.lock().unwrap();
+                let (mut state, watching) = (shared.lock().unwrap(), shared.clone());
                 if state.is_dropped {
                     return;
                 }
                 let target = state.target.as_ref().filter(|_| !state.is_cut);
                 let Some(node) = target.and_then(|target| TcpStream::connect(target).ok()) else { continue };
-                copy(&client, &node);
-                copy(&node, &client);
+                copy(&client, &node, move |sent| watching.lock().unwrap().lets_pass(sent));
+                copy(&node, &client, |_| true);
                 state.connections.retain(|connection| connection.peer_addr().is_ok());
                 state.connections.push(client);
             }
@@ -54,10 +72,18 @@ impl Proxy {
 
     pub fn set_cut(&self, is_cut: bool) {
         let mut state = self.state.lock().unwrap();
-        state.is_cut = is_cut;
-        if is_cut {
-            state.connections.drain(..).for_each(|connection| drop(connection.shutdown(Shutdown::Both)));
-        }
+        if is_cut { state.cut() } else { state.is_cut = false }
+    }
+
+    /// Forwards until a client sends `trigger`, and is cut from then on. The client cannot tell whether that request
+    /// has arrived.
+    pub fn cut_at(&self, trigger: &'static [u8]) {
+        let mut state = self.state.lock().unwrap();
+        (state.is_cut, state.trigger) = (false, Some(trigger));
+    }
+
+    pub fn is_cut(&self) -> bool {
+        self.state.lock().unwrap().is_cut
     }
 }
 
@@ -70,11 +96,18 @@ impl Drop for Proxy {
 }
 
 /// Copies in one direction until it ends, then closes both connections.
-fn copy(from: &TcpStream, to: &TcpStream) {
+fn copy(from: &TcpStream, to: &TcpStream, lets_pass: impl Fn(&[u8]) -> bool + Send + 'static) {
     let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
     let _ = to.set_nodelay(true);
     std::thread::spawn(move || {
-        let _ = std::io::copy(&mut from, &mut to);
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            match from.read(&mut buffer) {
+                Ok(length @ 1..) if lets_pass(&buffer[..length]) && to.write_all(&buffer[..length]).is_ok() => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                _ => break,
+            }
+        }
         let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
     });
 }

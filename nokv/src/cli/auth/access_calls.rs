@@ -95,7 +95,8 @@ impl PlacementCalls {
     ) -> Result<(), Failure> {
         let mut sent: Option<Change> = None;
         loop {
-            let GetAccessResponse { table, unconfirmed_ts, .. } = self.access().await?;
+            let found = self.access().await.map_err(|it| if sent.is_some() { it.of_sent_change() } else { it });
+            let GetAccessResponse { table, unconfirmed_ts, .. } = found?;
             let table = table.unwrap_or_default();
             // A change may have been made although its response was lost.
             if sent.as_ref().is_some_and(|sent| is_made(&table, sent)) {
@@ -115,7 +116,7 @@ impl PlacementCalls {
                 }
                 Ok(response) => return Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
                 Err(status) if status.code() == Code::Aborted => {}
-                Err(status) => self.pause(&status).await?,
+                Err(status) => self.pause(&status).await.map_err(Failure::of_sent_change)?,
             }
         }
     }

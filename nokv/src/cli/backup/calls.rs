@@ -58,6 +58,20 @@ pub(super) async fn on_leader<T>(
     }
 }
 
+/// As [`on_leader`], for a call that changes something.
+pub(super) async fn change_on_leader<T>(
+    cluster: &ClusterArgs,
+    mut call: impl AsyncFnMut(BackupClient<Channel>) -> Result<T, Status>,
+) -> Result<T, Failure> {
+    let mut is_sent = false;
+    let send = async |client| {
+        is_sent = true;
+        call(client).await
+    };
+    let outcome = on_leader(cluster, send).await;
+    outcome.map_err(|failure| if is_sent { failure.of_sent_change() } else { failure })
+}
+
 impl OwnerArgs {
     /// Runs `command`. If it fails after it may have taken the location over, the exit code is 3.
     pub(super) async fn run<T>(

@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 
 use indicatif::HumanBytes;
 use nokv_backup::Storage;
+use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::backup_info::State;
 use nokv_proto::nokvpb::{
     BackupInfo, BackupInterval, DeleteBackupRequest, DeleteBackupResponse, ListBackupsRequest, ListBackupsResponse,
@@ -12,7 +13,7 @@ use nokv_proto::nokvpb::{
 };
 use serde_json::{Value, json};
 
-use super::calls::{interrupted, on_leader, progress_bar};
+use super::calls::{change_on_leader, interrupted, on_leader, progress_bar};
 use super::command::{DeleteArgs, LocationArgs, ReadArgs, VerifyArgs};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Exit, Failure};
@@ -199,7 +200,8 @@ pub(super) async fn delete(args: &DeleteArgs) -> Result<Answer, Failure> {
     let call = async |id, dry_run_id| {
         let (location, take_over) = (args.at.location.clone(), args.owner.take_over);
         let request = DeleteBackupRequest { location, id, cascade, with_log, take_over, dry_run_id };
-        on_leader(cluster, async |mut client| Ok(client.delete_backup(request.clone()).await?.into_inner())).await
+        let delete = async |mut client: BackupClient<_>| Ok(client.delete_backup(request.clone()).await?.into_inner());
+        if dry_run_id == 0 { change_on_leader(cluster, delete).await } else { on_leader(cluster, delete).await }
     };
     if consent.shows_preview() {
         let DeleteBackupResponse { deleted, location, log_segments, remaining, .. } = match call(0, id).await {

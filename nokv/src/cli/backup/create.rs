@@ -7,7 +7,7 @@ use nokv_proto::nokvpb::CreateBackupRequest;
 use nokv_proto::version::Feature;
 use serde_json::json;
 
-use super::calls::{interrupted, on_leader, progress_bar};
+use super::calls::{change_on_leader, interrupted, progress_bar};
 use super::command::CreateArgs;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
@@ -26,7 +26,7 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     };
     let (stop, request_id) = (interruption()?, rand::random::<u64>() | 1);
     let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
-    let created = on_leader(&args.at.cluster, async |mut client| {
+    let created = change_on_leader(&args.at.cluster, async |mut client| {
         let mut updates = client.create_backup(detached(request.clone(), request_id)).await?.into_inner();
         loop {
             let progress = updates.message().await?.ok_or_else(interrupted)?;

@@ -92,7 +92,8 @@ async fn ask(command: &LogCommand) -> Result<LogBackupResponse, Failure> {
             LogCommand::Stop(_) => client.stop_log_backup(LogBackupRequest {}).await,
         }
     });
-    match asked.await? {
+    let is_read = matches!(command, LogCommand::Status(_));
+    match if is_read { asked.await? } else { placement.change(asked).await? } {
         response if response.refused.is_empty() => Ok(response),
         response => Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
     }

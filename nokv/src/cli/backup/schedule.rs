@@ -4,7 +4,7 @@
 use nokv_proto::nokvpb::{BackupSchedule, BackupScheduleResponse, GetBackupScheduleRequest, SetBackupScheduleRequest};
 use serde_json::json;
 
-use super::calls::on_leader;
+use super::calls::{change_on_leader, on_leader};
 use super::command::ScheduleCommand;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
@@ -32,12 +32,15 @@ pub(super) async fn run(command: &ScheduleCommand) -> Result<Answer, Failure> {
         return Err(Failure::usage("--every and --keep must be at least 1s, and --full-every at least --every"));
     }
     let take_over = matches!(command, ScheduleCommand::Set(args) if args.owner.take_over);
-    let response = on_leader(command.cluster(), async |mut client| match command {
-        ScheduleCommand::Show(_) => client.get_backup_schedule(GetBackupScheduleRequest {}).await,
-        _ => client.set_backup_schedule(SetBackupScheduleRequest { schedule: schedule.clone(), take_over }).await,
-    });
-    let BackupScheduleResponse { schedule, last_backup, last_error } = response.await?.into_inner();
-    let is_json = command.cluster().output.json;
+    let (cluster, request) = (command.cluster(), SetBackupScheduleRequest { schedule, take_over });
+    let response = match command {
+        ScheduleCommand::Show(_) => {
+            on_leader(cluster, async |mut client| client.get_backup_schedule(GetBackupScheduleRequest {}).await).await
+        }
+        _ => change_on_leader(cluster, async |mut client| client.set_backup_schedule(request.clone()).await).await,
+    };
+    let BackupScheduleResponse { schedule, last_backup, last_error } = response?.into_inner();
+    let is_json = cluster.output.json;
     let Some(BackupSchedule { location, every_s, full_every_s, keep_s, without_users }) = schedule else {
         return Ok(said(is_json, "no backup schedule".to_owned(), &json!({ "schedule": null })));
     };

@@ -22,12 +22,11 @@ fn answered(header: Option<ResponseHeader>, keyspace: Option<KeyspaceMeta>) -> R
 impl PlacementCalls {
     /// Creates a keyspace. Asked again after an answer was lost, it says that the keyspace is there.
     pub(crate) async fn create_keyspace(&self, name: &str) -> Result<KeyspaceMeta, Failure> {
-        let response = self
-            .ask(|leader| {
-                let request = CreateKeyspaceRequest { cluster_id: leader.cluster_id, name: name.to_owned() };
-                async move { PlacementClient::new(leader.channel()).create_keyspace(request).await }
-            })
-            .await?;
+        let asked = self.ask(|leader| {
+            let request = CreateKeyspaceRequest { cluster_id: leader.cluster_id, name: name.to_owned() };
+            async move { PlacementClient::new(leader.channel()).create_keyspace(request).await }
+        });
+        let response = self.change(asked).await?;
         response.keyspace.ok_or_else(|| Failure::refused(errors::of_placement(&response.code, &response.refused)))
     }
 
@@ -57,7 +56,8 @@ impl PlacementCalls {
                 let request = UpdateKeyspaceStateRequest { header, id, state: state.into() };
                 KeyspaceClient::new(leader.channel()).update_keyspace_state(request).await
             })
-            .await?;
+            .await
+            .map_err(Failure::of_sent_change)?;
         answered(changed.header, changed.keyspace)
     }
 }

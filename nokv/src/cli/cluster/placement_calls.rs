@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
+use nokv_placement::state::Refusal;
 use nokv_proto::errors::{self, ErrorCode, released};
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{
     ChangeSnapshotRequest, ChangeStoreRequest, OperatorView, PlacementChangeResponse, ViewRequest, ViewResponse,
 };
 pub(crate) use nokv_server::doctor::words::mib;
+use nokv_transport::StoreId;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
@@ -63,15 +65,26 @@ impl PlacementCalls {
         .await
     }
 
+    /// Waits for a leader, as long as the flags allow.
+    pub(crate) async fn leader(&self) -> Result<PlacementLeader, Failure> {
+        self.ask(|leader| std::future::ready(Ok(Response::new(leader)))).await
+    }
+
+    /// Runs `change` once there is a leader. If placement is unavailable after that, the outcome is undetermined.
+    pub(crate) async fn change<T>(&self, change: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        self.leader().await?;
+        change.await.map_err(Failure::of_sent_change)
+    }
+
     /// The preview of `action` in this cluster.
     pub(in crate::cli) async fn preview(&self, action: String) -> Result<Preview, Failure> {
-        let leader = self.ask(|leader| std::future::ready(Ok(Response::new(leader)))).await?;
+        let leader = self.leader().await?;
         Ok(Preview::new(action).cluster(leader.cluster_id, &leader.address))
     }
 
     /// Checks the right `operate` with a call that needs it and changes nothing: no snapshot has an empty name.
     pub(crate) async fn require_operator(&self) -> Result<(), Failure> {
-        match self.change_snapshot("", 0).await {
+        match self.send_snapshot("", 0).await {
             Err(failure) if errors::code_of(&failure.text) == Some(ErrorCode::NotFound) => Ok(()),
             outcome => outcome,
         }
@@ -79,28 +92,30 @@ impl PlacementCalls {
 
     /// Has a store leave, or stay.
     pub(crate) async fn change_store(&self, store_id: u64, keep: bool) -> Result<(), Failure> {
-        self.change(async || {
-            let asked = self.link.ask(|leader| async move {
-                let request = ChangeStoreRequest { cluster_id: leader.cluster_id, store_id, keep };
-                PlacementClient::new(leader.channel()).change_store(request).await
-            });
-            asked.await
-        })
-        .await
+        let asked = self.ask(|leader| async move {
+            let request = ChangeStoreRequest { cluster_id: leader.cluster_id, store_id, keep };
+            PlacementClient::new(leader.channel()).change_store(request).await
+        });
+        let answer = self.change(asked).await?;
+        // That refusal advises the removed node. Its directory may belong to its replacement by now.
+        if answer.refused == Refusal::StoreTombstone(StoreId(store_id)).to_string() {
+            return Err(Failure::refused(format!("store {store_id} is already permanently removed from the cluster")));
+        }
+        accepted(&answer)
     }
 
     /// Has a snapshot stand (at a timestamp that is not 0) or fall. Run twice, the second may be refused although the
     /// first was heard.
     pub(crate) async fn change_snapshot(&self, name: &str, timestamp: u64) -> Result<(), Failure> {
-        self.change(async || {
-            let asked = self.link.ask(|leader| {
-                let name = name.to_owned();
-                let request = ChangeSnapshotRequest { cluster_id: leader.cluster_id, name, timestamp };
-                async move { PlacementClient::new(leader.channel()).change_snapshot(request).await }
-            });
-            asked.await
-        })
-        .await
+        self.change(self.send_snapshot(name, timestamp)).await
+    }
+
+    async fn send_snapshot(&self, name: &str, timestamp: u64) -> Result<(), Failure> {
+        let asked = self.ask(|leader| {
+            let request = ChangeSnapshotRequest { cluster_id: leader.cluster_id, name: name.to_owned(), timestamp };
+            async move { PlacementClient::new(leader.channel()).change_snapshot(request).await }
+        });
+        accepted(&asked.await?)
     }
 
     /// Asks the leader until it answers, as long as the flags allow.
@@ -141,16 +156,6 @@ impl PlacementCalls {
         asked.await?
     }
 
-    async fn change(&self, ask: impl AsyncFn() -> Result<PlacementChangeResponse, Status>) -> Result<(), Failure> {
-        loop {
-            match ask().await {
-                Ok(answer) if answer.refused.is_empty() => return Ok(()),
-                Ok(answer) => return Err(Failure::refused(errors::of_placement(&answer.code, &answer.refused))),
-                Err(status) => self.pause(&status).await?,
-            }
-        }
-    }
-
     pub(crate) async fn pause(&self, status: &Status) -> Result<(), Failure> {
         if !is_temporary(status) || Instant::now() + PAUSE >= self.deadline {
             return Err(unreached(status));
@@ -160,8 +165,15 @@ impl PlacementCalls {
     }
 }
 
+fn accepted(answer: &PlacementChangeResponse) -> Result<(), Failure> {
+    match answer.refused.as_str() {
+        "" => Ok(()),
+        refused => Err(Failure::refused(errors::of_placement(&answer.code, refused))),
+    }
+}
+
 /// True if placement has no leader, or the connection to it broke.
-fn is_temporary(status: &Status) -> bool {
+pub(super) fn is_temporary(status: &Status) -> bool {
     let is_rejected = || PlacementLink::is_refused(status) || released::requires_tls(&PlacementLink::reason(status));
     match status.code() {
         Code::Unavailable | Code::DeadlineExceeded => true,

@@ -16,7 +16,7 @@ use tonic::{Code, Response, Status};
 use super::events_command::date;
 use super::placement_calls::said;
 use super::store_name::StoreName;
-use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::exit::{Answer, Failure};
 use crate::cli::find_args::not_served;
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
@@ -123,8 +123,7 @@ fn undetermined(failure: Failure, command: &str) -> Failure {
     if failure.reason != Some("unreachable") {
         return failure;
     }
-    let advice = format!("the setting may or may not have been changed; check it with `{command}`");
-    Failure { exit: Exit::Undetermined, ..failure.with_advice(advice) }
+    failure.after_change(format!("the setting may or may not have been changed; check it with `{command}`"))
 }
 
 fn listed(settings: &[Setting], json: bool) -> Answer {

@@ -149,9 +149,10 @@ async fn remove(args: &RemoveArgs) -> Result<Answer, Failure> {
 }
 
 async fn until_removed(store: u64, args: &OneArgs) -> Result<Answer, Failure> {
+    const CONTINUES: &str = "see `nokv cluster status`; the removal continues until you run `nokv store cancel-remove`";
     let (mut last, mut stuck) = (None, 0);
     loop {
-        let view = args.cluster.placement()?.view(0).await?;
+        let view = args.cluster.placement()?.view(0).await.map_err(|it| it.after_change(CONTINUES))?;
         let left = what_is_left(&view, store)?;
         if left == Left::Nothing {
             let value = json!({ "store_id": store, "state": "gone" });
@@ -168,7 +169,7 @@ async fn until_removed(store: u64, args: &OneArgs) -> Result<Answer, Failure> {
             let text = format!("store {store}: {left}, with no progress for two minutes");
             let advice = match left {
                 Left::Placement => "keep the node running until another node that can host placement has joined",
-                _ => "see `nokv cluster status`; the removal continues until you run `nokv store cancel-remove`",
+                _ => CONTINUES,
             };
             return Err(Failure { advice: Some(advice.to_owned()), ..Failure::error(text) });
         }

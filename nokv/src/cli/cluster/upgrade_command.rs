@@ -1,19 +1,27 @@
 //! `nokv cluster upgrade status|finish`: shows the cluster version and the release of each store, and raises the
 //! cluster version after a rolling upgrade.
 
+use std::time::Duration;
+
 use clap::Subcommand;
+use nokv_client::PlacementLeader;
 use nokv_proto::nokvpb::upgrade_client::UpgradeClient;
 use nokv_proto::nokvpb::{ClusterVersionRequest, FinishUpgradeResponse, StoreView, ViewResponse};
 use nokv_proto::version::Version;
 use nokv_proto::view::StoreCondition;
 use serde_json::json;
-use tonic::{Code, Response};
+use tonic::{Code, Response, Status};
 
-use super::placement_calls::said;
+use super::placement_calls::{is_temporary, said};
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
+
+/// The leader calls the stores in three rounds, and waits 3 seconds in each for one that hangs.
+const FINISH_MAX: Duration = Duration::from_secs(12);
+/// The start of the refusal after which some directories are closed to the previous release.
+const INTERRUPTED: &str = "the upgrade was interrupted";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
@@ -88,22 +96,41 @@ async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
 }
 
 async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
-    let placement = args.placement()?;
-    let call = placement.ask(|leader| async move {
-        let request = ClusterVersionRequest { cluster_id: leader.cluster_id, ..Default::default() };
-        match UpgradeClient::new(leader.channel()).finish_upgrade(request).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                let refused = format!("the node at {} runs NoKV {}: upgrade it first", leader.address, Version::BASE);
-                Ok(Response::new(FinishUpgradeResponse { refused, ..FinishUpgradeResponse::default() }))
+    let (placement, mut may_have_begun) = (args.placement()?, false);
+    let failure = loop {
+        let leader = match placement.leader().await {
+            Ok(leader) => leader,
+            Err(failure) => break failure,
+        };
+        let status = match placement.link().attempt(&leader, FINISH_MAX, ask_to_finish(&leader)).await {
+            Ok(FinishUpgradeResponse { refused, version }) if refused.is_empty() => {
+                let value = json!({ "cluster_version": version });
+                return Ok(said(args.output.json, format!("cluster version: {version}"), &value));
             }
-            response => response,
+            Ok(FinishUpgradeResponse { refused, .. }) => {
+                may_have_begun |= refused.starts_with(INTERRUPTED);
+                break Failure::refused(refused);
+            }
+            Err(status) => status,
+        };
+        may_have_begun |= is_temporary(&status);
+        if let Err(failure) = placement.pause(&placement.link().explain(&leader, status)).await {
+            break failure;
         }
-    });
-    let FinishUpgradeResponse { refused, version } = call.await?;
-    if !refused.is_empty() {
-        return Err(Failure::refused(refused));
+    };
+    let advice = "do not downgrade any node; run the command again when all stores are up";
+    Err(if may_have_begun { failure.after_change(advice) } else { failure })
+}
+
+async fn ask_to_finish(leader: &PlacementLeader) -> Result<FinishUpgradeResponse, Status> {
+    let request = ClusterVersionRequest { cluster_id: leader.cluster_id, ..Default::default() };
+    match UpgradeClient::new(leader.channel()).finish_upgrade(request).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let refused = format!("the node at {} runs NoKV {}: upgrade it first", leader.address, Version::BASE);
+            Ok(FinishUpgradeResponse { refused, ..FinishUpgradeResponse::default() })
+        }
+        response => response.map(Response::into_inner),
     }
-    Ok(said(args.output.json, format!("cluster version: {version}"), &json!({ "cluster_version": version })))
 }
 
 #[cfg(test)]

@@ -164,12 +164,4 @@ impl Failure {
     pub(super) fn after_change(self, remedy: impl Into<String>) -> Self {
         Failure { exit: Exit::Undetermined, ..self }.with_advice(remedy)
     }
-
-    /// The same failure of a change that was sent: without a response, it may have been made.
-    pub(super) fn of_sent_change(self) -> Self {
-        if self.reason != Some("unreachable") {
-            return self;
-        }
-        self.after_change("the change may or may not have been made; check its effect before you repeat the command")
-    }
 }

@@ -9,6 +9,7 @@ use nokv_proto::nokvpb::{ControlJobRequest, Job, ListJobsRequest, ListJobsRespon
 use serde_json::json;
 use tonic::{Code, Status};
 
+use super::cluster::attempts::Attempts;
 use super::cluster::placement_calls::said;
 use super::connect::block_on;
 use super::consent::{ConsentArgs, Preview};
@@ -104,9 +105,9 @@ async fn control(cluster: &ClusterArgs, id: u64, action: Action) -> Result<Job, 
         let request = ControlJobRequest { cluster_id: leader.cluster_id, id, action: action.into() };
         JobsClient::new(leader.channel()).control_job(request).await.map_err(or_too_old)
     };
-    let placement = cluster.placement()?;
-    let asked = placement.ask_new_call(call);
-    if action == Action::CheckCancel { asked.await } else { placement.change(asked).await }
+    let attempts = Attempts::default();
+    let outcome = cluster.placement()?.ask_new_call(|leader| attempts.send(call(leader))).await;
+    if action == Action::CheckCancel { outcome } else { attempts.conclude(outcome) }
 }
 
 fn or_too_old(status: Status) -> Status {

@@ -96,6 +96,10 @@ fn a_split_does_not_send_it_to_a_dead_peer() {
     client.follow_to(&cluster, 3);
     // It is the first peer of both halves.
     cluster.kill(1);
-    until("a split", || cluster.run(2, &["region", "split", "1", "m"]).0 == 0);
+    until("a split", || {
+        cluster.run(2, &["region", "split", "1", "m"]);
+        let (_, regions, said) = cluster.run(1, &["regions", "--json"]);
+        regions.contains(r#""start_key":"m""#).then_some(()).ok_or(regions + &said)
+    });
     until("the client reads after the split", || client.get(&cluster));
 }

@@ -23,3 +23,24 @@ fn a_change_without_a_response_is_undetermined() {
         assert_eq!(code, 1, "{line} was not sent: {said}");
     }
 }
+
+#[test]
+fn so_is_a_refusal_of_the_next_attempt() {
+    let mut cluster = Cluster::new();
+    cluster.add(&[]);
+    cluster.until_written();
+    let proxy = &cluster.node(1).proxy;
+    for object in ["keyspace", "snapshot"] {
+        let run = || cluster.run(2, &[object, "create", "unanswered", "--timeout", "120"]);
+        assert_eq!([run().0, run().0], [0, 1], "{object}");
+        // For all that the command knows, its first attempt has created it.
+        proxy.cut_at(b"unanswered");
+        let (code, _, said) = std::thread::scope(|scope| {
+            let command = scope.spawn(run);
+            until("the change is sent", || proxy.is_cut());
+            proxy.set_cut(false);
+            command.join().unwrap()
+        });
+        assert!(code == 3 && said.contains("already exists"), "{object}: {code}: {said}");
+    }
+}

@@ -13,6 +13,7 @@ use nokv_proto::view::StoreCondition::{Disconnected, Down, Removing, Tombstone};
 use serde_json::Value;
 use tonic::{Code, Status};
 
+use crate::cli::cluster::attempts::Attempts;
 use crate::cli::cluster::placement_calls::{PlacementCalls, said};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::find_args::NO_PLACEMENT;
@@ -93,10 +94,18 @@ impl PlacementCalls {
         &self,
         edit: impl Fn(&AccessTable) -> Result<Option<Change>, Failure>,
     ) -> Result<(), Failure> {
+        let attempts = Attempts::default();
+        attempts.conclude(self.edit_until_made(edit, &attempts).await)
+    }
+
+    async fn edit_until_made(
+        &self,
+        edit: impl Fn(&AccessTable) -> Result<Option<Change>, Failure>,
+        attempts: &Attempts,
+    ) -> Result<(), Failure> {
         let mut sent: Option<Change> = None;
         loop {
-            let found = self.access().await.map_err(|it| if sent.is_some() { it.of_sent_change() } else { it });
-            let GetAccessResponse { table, unconfirmed_ts, .. } = found?;
+            let GetAccessResponse { table, unconfirmed_ts, .. } = self.access().await?;
             let table = table.unwrap_or_default();
             // A change may have been made although its response was lost.
             if sent.as_ref().is_some_and(|sent| is_made(&table, sent)) {
@@ -107,7 +116,7 @@ impl PlacementCalls {
             let change = AccessChange { revision: Some(table.revision), change: Some(change) };
             let asked = self.link().ask(|leader| {
                 let request = ChangeAccessRequest { cluster_id: leader.cluster_id, change: Some(change.clone()) };
-                async move { PlacementClient::new(leader.channel()).change_access(request).await }
+                attempts.send(async move { PlacementClient::new(leader.channel()).change_access(request).await })
             });
             match asked.await {
                 Ok(response) if response.refused.is_empty() => return Ok(()),
@@ -116,7 +125,7 @@ impl PlacementCalls {
                 }
                 Ok(response) => return Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
                 Err(status) if status.code() == Code::Aborted => {}
-                Err(status) => self.pause(&status).await.map_err(Failure::of_sent_change)?,
+                Err(status) => self.pause(&status).await?,
             }
         }
     }

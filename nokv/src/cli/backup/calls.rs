@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::command::{LocationArgs, OwnerArgs};
+use crate::cli::cluster::attempts::Attempts;
 use crate::cli::exit::Failure;
 use crate::cli::region::args::ClusterArgs;
 
@@ -63,13 +64,8 @@ pub(super) async fn change_on_leader<T>(
     cluster: &ClusterArgs,
     mut call: impl AsyncFnMut(BackupClient<Channel>) -> Result<T, Status>,
 ) -> Result<T, Failure> {
-    let mut is_sent = false;
-    let send = async |client| {
-        is_sent = true;
-        call(client).await
-    };
-    let outcome = on_leader(cluster, send).await;
-    outcome.map_err(|failure| if is_sent { failure.of_sent_change() } else { failure })
+    let attempts = Attempts::default();
+    attempts.conclude(on_leader(cluster, async |client| attempts.send(call(client)).await).await)
 }
 
 impl OwnerArgs {

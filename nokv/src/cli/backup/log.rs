@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use nokv_client::Timestamp;
+use nokv_client::{PlacementLeader, Timestamp};
 use nokv_proto::errors;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::nokvpb::{LogBackupRequest, LogBackupResponse, LogBackupTask, StartLogBackupRequest};
@@ -84,18 +84,21 @@ impl StartArgs {
 
 async fn ask(command: &LogCommand) -> Result<LogBackupResponse, Failure> {
     let placement = command.cluster().placement()?;
-    let asked = placement.ask(|leader| async move {
+    let call = |leader: PlacementLeader| async move {
         let mut client = FeedStateClient::new(leader.channel());
         match command {
             LogCommand::Start(args) => client.start_log_backup(args.request()).await,
             LogCommand::Status(_) => client.get_log_backup(LogBackupRequest {}).await,
             LogCommand::Stop(_) => client.stop_log_backup(LogBackupRequest {}).await,
         }
-    });
-    let is_read = matches!(command, LogCommand::Status(_));
-    match if is_read { asked.await? } else { placement.change(asked).await? } {
-        response if response.refused.is_empty() => Ok(response),
-        response => Err(Failure::refused(errors::of_placement(&response.code, &response.refused))),
+    };
+    let outcome = |response: LogBackupResponse| match response.refused.as_str() {
+        "" => Ok(response),
+        refused => Err(Failure::refused(errors::of_placement(&response.code, refused))),
+    };
+    match command {
+        LogCommand::Status(_) => outcome(placement.ask(call).await?),
+        LogCommand::Start(_) | LogCommand::Stop(_) => placement.change(call, outcome).await,
     }
 }
 

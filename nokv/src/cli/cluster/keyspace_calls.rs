@@ -1,6 +1,7 @@
 //! What the commands about keyspaces ask placement. A keyspace is changed by its id, as PD's clients do it, which is
 //! looked up by its name first.
 
+use nokv_client::PlacementLeader;
 use nokv_proto::errors;
 use nokv_proto::keyspacepb::keyspace_client::KeyspaceClient;
 use nokv_proto::keyspacepb::{
@@ -20,14 +21,13 @@ fn answered(header: Option<ResponseHeader>, keyspace: Option<KeyspaceMeta>) -> R
 }
 
 impl PlacementCalls {
-    /// Creates a keyspace. Asked again after an answer was lost, it says that the keyspace is there.
     pub(crate) async fn create_keyspace(&self, name: &str) -> Result<KeyspaceMeta, Failure> {
-        let asked = self.ask(|leader| {
+        let call = |leader: PlacementLeader| {
             let request = CreateKeyspaceRequest { cluster_id: leader.cluster_id, name: name.to_owned() };
             async move { PlacementClient::new(leader.channel()).create_keyspace(request).await }
-        });
-        let response = self.change(asked).await?;
-        response.keyspace.ok_or_else(|| Failure::refused(errors::of_placement(&response.code, &response.refused)))
+        };
+        self.change(call, |it| it.keyspace.ok_or_else(|| Failure::refused(errors::of_placement(&it.code, &it.refused))))
+            .await
     }
 
     /// All keyspaces, by id.
@@ -50,14 +50,10 @@ impl PlacementCalls {
             })
             .await?;
         let id = answered(found.header, found.keyspace)?.id;
-        let changed = self
-            .ask(|leader| async move {
-                let header = Some(leader.header());
-                let request = UpdateKeyspaceStateRequest { header, id, state: state.into() };
-                KeyspaceClient::new(leader.channel()).update_keyspace_state(request).await
-            })
-            .await
-            .map_err(Failure::of_sent_change)?;
-        answered(changed.header, changed.keyspace)
+        let call = |leader: PlacementLeader| async move {
+            let request = UpdateKeyspaceStateRequest { header: Some(leader.header()), id, state: state.into() };
+            KeyspaceClient::new(leader.channel()).update_keyspace_state(request).await
+        };
+        self.change(call, |changed| answered(changed.header, changed.keyspace)).await
     }
 }

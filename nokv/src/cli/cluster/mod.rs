@@ -13,7 +13,9 @@
 //! | `config_command.rs` | `config` |
 //! | `slow_command.rs` | `slow` |
 //! | `placement_calls.rs` | calls to placement's leader |
+//! | `attempts.rs` | the exit code of a change that got no response |
 
+pub(super) mod attempts;
 pub(super) mod can_stop;
 pub(super) mod cluster_command;
 pub(super) mod config_command;

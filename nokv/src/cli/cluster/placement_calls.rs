@@ -15,6 +15,7 @@ use nokv_transport::StoreId;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
+use super::attempts::Attempts;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::consent::Preview;
 use crate::cli::exit::{Answer, Failure};
@@ -70,10 +71,17 @@ impl PlacementCalls {
         self.ask(|leader| std::future::ready(Ok(Response::new(leader)))).await
     }
 
-    /// Runs `change` once there is a leader. If placement is unavailable after that, the outcome is undetermined.
-    pub(crate) async fn change<T>(&self, change: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        self.leader().await?;
-        change.await.map_err(Failure::of_sent_change)
+    /// As [`Self::ask`], for a call that changes something. `outcome` finds a refusal in the response.
+    pub(crate) async fn change<T, R, F>(
+        &self,
+        call: impl Fn(PlacementLeader) -> F,
+        outcome: impl FnOnce(T) -> Result<R, Failure>,
+    ) -> Result<R, Failure>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let attempts = Attempts::default();
+        attempts.conclude(self.ask(|leader| attempts.send(call(leader))).await.and_then(outcome))
     }
 
     /// The preview of `action` in this cluster.
@@ -84,7 +92,7 @@ impl PlacementCalls {
 
     /// Checks the right `operate` with a call that needs it and changes nothing: no snapshot has an empty name.
     pub(crate) async fn require_operator(&self) -> Result<(), Failure> {
-        match self.send_snapshot("", 0).await {
+        match accepted(&self.ask(|leader| send_snapshot(leader, "", 0)).await?) {
             Err(failure) if errors::code_of(&failure.text) == Some(ErrorCode::NotFound) => Ok(()),
             outcome => outcome,
         }
@@ -92,30 +100,23 @@ impl PlacementCalls {
 
     /// Has a store leave, or stay.
     pub(crate) async fn change_store(&self, store_id: u64, keep: bool) -> Result<(), Failure> {
-        let asked = self.ask(|leader| async move {
+        let call = |leader: PlacementLeader| async move {
             let request = ChangeStoreRequest { cluster_id: leader.cluster_id, store_id, keep };
             PlacementClient::new(leader.channel()).change_store(request).await
-        });
-        let answer = self.change(asked).await?;
-        // That refusal advises the removed node. Its directory may belong to its replacement by now.
-        if answer.refused == Refusal::StoreTombstone(StoreId(store_id)).to_string() {
-            return Err(Failure::refused(format!("store {store_id} is already permanently removed from the cluster")));
-        }
-        accepted(&answer)
+        };
+        let outcome = |answer: PlacementChangeResponse| {
+            // That refusal advises the removed node. Its directory may belong to its replacement by now.
+            if answer.refused == Refusal::StoreTombstone(StoreId(store_id)).to_string() {
+                return Err(Failure::refused(format!("store {store_id} is already permanently removed")));
+            }
+            accepted(&answer)
+        };
+        self.change(call, outcome).await
     }
 
-    /// Has a snapshot stand (at a timestamp that is not 0) or fall. Run twice, the second may be refused although the
-    /// first was heard.
+    /// Has a snapshot stand (at a timestamp that is not 0) or fall.
     pub(crate) async fn change_snapshot(&self, name: &str, timestamp: u64) -> Result<(), Failure> {
-        self.change(self.send_snapshot(name, timestamp)).await
-    }
-
-    async fn send_snapshot(&self, name: &str, timestamp: u64) -> Result<(), Failure> {
-        let asked = self.ask(|leader| {
-            let request = ChangeSnapshotRequest { cluster_id: leader.cluster_id, name: name.to_owned(), timestamp };
-            async move { PlacementClient::new(leader.channel()).change_snapshot(request).await }
-        });
-        accepted(&asked.await?)
+        self.change(|leader| send_snapshot(leader, name, timestamp), |answer| accepted(&answer)).await
     }
 
     /// Asks the leader until it answers, as long as the flags allow.
@@ -163,6 +164,15 @@ impl PlacementCalls {
         sleep(PAUSE).await;
         Ok(())
     }
+}
+
+async fn send_snapshot(
+    leader: PlacementLeader,
+    name: &str,
+    timestamp: u64,
+) -> Result<Response<PlacementChangeResponse>, Status> {
+    let request = ChangeSnapshotRequest { cluster_id: leader.cluster_id, name: name.to_owned(), timestamp };
+    PlacementClient::new(leader.channel()).change_snapshot(request).await
 }
 
 fn accepted(answer: &PlacementChangeResponse) -> Result<(), Failure> {

@@ -171,7 +171,7 @@ async fn until_removed(store: u64, args: &OneArgs) -> Result<Answer, Failure> {
                 Left::Placement => "keep the node running until another node that can host placement has joined",
                 _ => CONTINUES,
             };
-            return Err(Failure { advice: Some(advice.to_owned()), ..Failure::error(text) });
+            return Err(Failure::error(text).after_change(advice));
         }
         sleep(LOOK_EVERY).await;
     }

@@ -12,7 +12,8 @@ use nokv_proto::view::StoreCondition;
 use serde_json::json;
 use tonic::{Code, Response, Status};
 
-use super::placement_calls::{is_temporary, said};
+use super::attempts::Attempts;
+use super::placement_calls::said;
 use crate::cli::connect::block_on;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::region::args::ClusterArgs;
@@ -96,29 +97,26 @@ async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
 }
 
 async fn finish(args: &ClusterArgs) -> Result<Answer, Failure> {
-    let (placement, mut may_have_begun) = (args.placement()?, false);
+    let (placement, attempts) = (args.placement()?, Attempts::default());
     let failure = loop {
         let leader = match placement.leader().await {
             Ok(leader) => leader,
             Err(failure) => break failure,
         };
-        let status = match placement.link().attempt(&leader, FINISH_MAX, ask_to_finish(&leader)).await {
+        let status = match placement.link().attempt(&leader, FINISH_MAX, attempts.send(ask_to_finish(&leader))).await {
             Ok(FinishUpgradeResponse { refused, version }) if refused.is_empty() => {
                 let value = json!({ "cluster_version": version });
                 return Ok(said(args.output.json, format!("cluster version: {version}"), &value));
             }
-            Ok(FinishUpgradeResponse { refused, .. }) => {
-                may_have_begun |= refused.starts_with(INTERRUPTED);
-                break Failure::refused(refused);
-            }
+            Ok(FinishUpgradeResponse { refused, .. }) => break Failure::refused(refused),
             Err(status) => status,
         };
-        may_have_begun |= is_temporary(&status);
         if let Err(failure) = placement.pause(&placement.link().explain(&leader, status)).await {
             break failure;
         }
     };
     let advice = "do not downgrade any node; run the command again when all stores are up";
+    let may_have_begun = attempts.is_in_doubt() || failure.text.contains(INTERRUPTED);
     Err(if may_have_begun { failure.after_change(advice) } else { failure })
 }
 

@@ -17,8 +17,8 @@ pub struct Proxy {
 struct State {
     target: Option<String>,
     is_cut: bool,
-    /// It is cut when a client sends these bytes.
-    trigger: Option<&'static [u8]>,
+    /// It is cut when clients have sent each of these, the last first.
+    triggers: Vec<&'static [u8]>,
     is_dropped: bool,
     connections: Vec<TcpStream>,
 }
@@ -30,7 +30,8 @@ impl State {
     }
 
     fn lets_pass(&mut self, sent: &[u8]) -> bool {
-        let is_hit = self.trigger.take_if(|it| sent.windows(it.len()).any(|part| part == *it)).is_some();
+        let is_hit = self.triggers.pop_if(|it| sent.windows(it.len()).any(|part| part == *it)).is_some()
+            && self.triggers.is_empty();
         if is_hit {
             self.cut();
         }
@@ -79,7 +80,15 @@ impl Proxy {
     /// has arrived.
     pub fn cut_at(&self, trigger: &'static [u8]) {
         let mut state = self.state.lock().unwrap();
-        (state.is_cut, state.trigger) = (false, Some(trigger));
+        (state.is_cut, state.triggers) = (false, vec![trigger]);
+    }
+
+    /// Forwards the gRPC request that has `trigger`, and is cut by the next one.
+    pub fn cut_after(&self, trigger: &'static [u8]) {
+        // The type and flags of an HTTP/2 HEADERS frame, and the start of its stream id.
+        const HEADERS: &[u8] = &[1, 4, 0, 0, 0];
+        let mut state = self.state.lock().unwrap();
+        (state.is_cut, state.triggers) = (false, vec![HEADERS, trigger]);
     }
 
     pub fn is_cut(&self) -> bool {

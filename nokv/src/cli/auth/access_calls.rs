@@ -78,6 +78,15 @@ impl PlacementCalls {
         Ok(self.access().await?.table.unwrap_or_default())
     }
 
+    /// Reads a role, user or token that the command has just changed, so a failure does not mean "no effect".
+    pub(crate) async fn read_back<T: Clone>(
+        &self,
+        find: impl FnOnce(&AccessTable) -> Result<&T, Failure>,
+        advice: &str,
+    ) -> Result<T, Failure> {
+        self.access_table().await.and_then(|table| find(&table).cloned()).map_err(|it| it.after_change(advice))
+    }
+
     /// Checks `change` as placement would, and returns the table without it.
     pub(crate) async fn check_access_change(&self, change: Change) -> Result<AccessTable, Failure> {
         let table = self.access_table().await?;
@@ -112,7 +121,11 @@ impl PlacementCalls {
                 return self.confirm(unconfirmed_ts).await;
             }
             let Some(change) = edit(&table)? else { return self.confirm(unconfirmed_ts).await };
-            sent = Some(change.clone());
+            // Removing a name that this revision lacks, as after a typo, can only be refused, and leaves no doubt.
+            let removes = matches!(change, Change::DropRole(_) | Change::DropUser(_) | Change::RevokeToken(_));
+            let is_futile = removes && is_made(&table, &change);
+            let attempts = if is_futile { &Attempts::default() } else { attempts };
+            sent = (!is_futile).then(|| change.clone());
             let change = AccessChange { revision: Some(table.revision), change: Some(change) };
             let asked = self.link().ask(|leader| {
                 let request = ChangeAccessRequest { cluster_id: leader.cluster_id, change: Some(change.clone()) };

@@ -184,8 +184,7 @@ async fn change(args: &GrantArgs, adds: bool) -> Result<Answer, Failure> {
         Ok((after != *before).then_some(Change::PutRole(after)))
     };
     placement.edit_access(edit).await?;
-    let table = placement.access_table().await?;
-    let now = role(&table, &args.role)?;
+    let now = &placement.read_back(|it| role(it, &args.role), "the change was made; see `nokv role list`").await?;
     let names = args.cluster.names_in_time(granted_spaces(from_ref(now))).await;
     let answer = match args.cluster.output.json {
         true => Answer::json(&role_json(now, names.as_ref())),

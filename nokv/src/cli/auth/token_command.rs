@@ -105,10 +105,10 @@ async fn create(args: &CreateArgs) -> Result<Answer, Failure> {
     };
     placement.edit_access(edit).await?;
     let remedy = format!("revoke the token {name}, which cannot be shown, and create another");
-    let table = placement.access_table().await.map_err(|failure| failure.after_change(&remedy))?;
+    let created = placement.read_back(|it| token(it, &name), &remedy).await?;
     // Until then they would refuse it. It is shown only now, so a failure must not take it away.
     let _ = placement.followed().await;
-    let TokenText { expires, .. } = TokenText::of(token(&table, &name)?);
+    let TokenText { expires, .. } = TokenText::of(&created);
     if args.cluster.output.json {
         let value = json!({ "name": name, "user": args.user, "expires": expires, "token": text });
         return Ok(Answer::json(&value));

@@ -150,7 +150,8 @@ async fn edit(
         Ok((after != *before).then_some(Change::PutUser(after)))
     };
     placement.edit_access(edit).await?;
-    Ok(shown(user(&placement.access_table().await?, name)?, cluster.output.json))
+    let now = placement.read_back(|it| user(it, name), "the change was made; see `nokv user list`").await?;
+    Ok(shown(&now, cluster.output.json))
 }
 
 async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {

@@ -80,11 +80,15 @@ async fn preview(JobArgs { id, cluster }: &JobArgs) -> Result<Preview, Failure> 
     Ok(details.fold(preview, |preview, (label, text)| preview.item(label, text)).harmless_if(job.has_ended()))
 }
 
-/// Pauses the job of a command that was interrupted, and returns it.
+/// What an interrupted command adds if [`pause`] has failed.
+pub(super) const NOT_PAUSED: &str = "no job was paused, so one that has started may continue or have finished";
+
+/// Pauses the job of a command that was interrupted, and returns it. `None` does not mean that there is no job:
+/// placement may be unreachable, the request may still arrive, or the job may be about to end.
 pub(super) async fn pause(cluster: &ClusterArgs, request_id: u64) -> Option<Job> {
     let jobs = list(cluster).await.ok()?.jobs;
     let job = jobs.iter().find(|job| job.request_id == request_id && !job.has_ended())?;
-    control(cluster, job.id, Action::Pause).await.ok()
+    control(cluster, job.id, Action::Pause).await.ok().filter(|job| !job.is_active())
 }
 
 /// True if the job of a command is known to have ended, so that it cannot be resumed.

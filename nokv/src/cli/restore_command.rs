@@ -27,6 +27,7 @@ use super::consent::{ConsentArgs, Preview};
 use super::data::write_command::definite;
 use super::exit::{Answer, Exit, Failure};
 use super::find_args::unreached;
+use super::job_command::{self, NOT_PAUSED};
 use super::moment::{Moment, date_of};
 use super::region::args::ClusterArgs;
 use super::signals::interruption;
@@ -138,8 +139,11 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
         tokio::select! {
             job = follow(placement.link(), request, request_id, timeout) => job,
             _ = interrupted => {
-                super::job_command::pause(&args.cluster, request_id).await;
-                Err(Failure::error("interrupted").after_change(INTERRUPTED))
+                let text = match job_command::pause(&args.cluster, request_id).await {
+                    Some(_) => "interrupted".to_owned(),
+                    None => format!("interrupted; {NOT_PAUSED}"),
+                };
+                Err(Failure::error(text).after_change(INTERRUPTED))
             }
         }
     })??;

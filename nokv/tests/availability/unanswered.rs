@@ -95,3 +95,17 @@ fn a_grant_that_cannot_be_read_back_is_not_reported_as_without_effect() {
         assert_eq!(code, 3, "{line}: {said}");
     }
 }
+
+#[test]
+fn an_interrupted_command_says_that_its_job_may_continue() {
+    let cluster = one_node();
+    for words in [&["backup", "create", "--location"][..], &["restore"]] {
+        let command = cut_off(&cluster, &[words, &["file:///unanswered"]].concat());
+        // The signal is there before the next attempt can be.
+        command.signal("STOP");
+        command.signal("INT");
+        cluster.node(1).proxy.set_cut(false);
+        let (code, said) = command.end_by("CONT");
+        assert!(code == Some(3) && said.contains("no job was paused"), "{words:?}: {code:?}: {said}");
+    }
+}

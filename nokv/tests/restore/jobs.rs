@@ -124,7 +124,8 @@ async fn a_backup_is_paused_cancelled_or_finished_without_its_command() {
     does(&node, &format!("backup delete {old}"));
     let id = does(&node, "backup list")["backups"][0]["id"].clone();
     fails(&node, &format!("backup delete {id}"), &format!("nokv job cancel {job}")).unwrap();
-    assert!(command.end_by("INT").1.contains(&format!("--resume {id}")));
+    let (code, said) = command.end_by("INT");
+    assert!(code == Some(1) && said.contains(&format!("--resume {id}")), "{code:?}: {said}");
     until_reported(&node, "is paused");
     assert_eq!(does(&node, &format!("job resume {job}"))["state"], "running");
     assert_eq!(does(&node, &format!("job pause {job}"))["state"], "paused");

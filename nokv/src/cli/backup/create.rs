@@ -3,7 +3,7 @@
 
 use indicatif::HumanBytes;
 use nokv_proto::jobs::detached;
-use nokv_proto::nokvpb::CreateBackupRequest;
+use nokv_proto::nokvpb::{CreateBackupRequest, Job};
 use nokv_proto::version::Feature;
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use super::calls::{change_on_leader, interrupted, progress_bar};
 use super::command::CreateArgs;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::exit::{Answer, Failure};
-use crate::cli::job_command;
+use crate::cli::job_command::{self, NOT_PAUSED};
 use crate::cli::moment::date_of;
 use crate::cli::signals::interruption;
 
@@ -26,7 +26,9 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     };
     let (stop, request_id) = (interruption()?, rand::random::<u64>() | 1);
     let bar = progress_bar("{bar:30} {pos}/{len} ranges, {elapsed}, {wide_msg}");
+    let mut is_sent = false;
     let created = change_on_leader(&args.at.cluster, async |mut client| {
+        is_sent = true;
         let mut updates = client.create_backup(detached(request.clone(), request_id)).await?.into_inner();
         loop {
             let progress = updates.message().await?.ok_or_else(interrupted)?;
@@ -42,10 +44,17 @@ pub(super) async fn run(args: &CreateArgs) -> Result<Answer, Failure> {
     let created = tokio::select! {
         created = created => created,
         signal = stop => {
-            if let Some(job) = job_command::pause(&args.at.cluster, request_id).await {
-                request.resume_id = job.object_id;
+            let text = format!("interrupted by {signal}");
+            if !is_sent {
+                return Err(Failure::error(text));
             }
-            Err(Failure::error(format!("interrupted by {signal}")))
+            let Some(Job { id, object_id, .. }) = job_command::pause(&args.at.cluster, request_id).await else {
+                let id = if request.resume_id == 0 { "ID".to_owned() } else { request.resume_id.to_string() };
+                let advice = format!("if `nokv backup list` shows it as unfinished, continue it with --resume {id}");
+                return Err(Failure::error(format!("{text}; {NOT_PAUSED}")).after_change(advice));
+            };
+            request.resume_id = object_id;
+            Err(Failure::error(text).with_advice(format!("run `nokv job resume {id}` or `nokv job cancel {id}`")))
         }
     };
     let is_refused = created.as_ref().is_err_and(|failure| failure.reason == Some("refused"));

@@ -81,6 +81,14 @@ fn a_missing_name_shows_a_removal_only_if_it_existed_before() {
 }
 
 #[test]
+fn a_key_that_has_left_its_region_shows_a_split_only_if_it_is_a_bound() {
+    let split = ["region", "split", "1", "unanswered"];
+    let (code, said) = overtaken(&one_node(), &split, &["region", "split", "1", "a", "z"]);
+    assert!(code == Some(3) && said.contains("not split there"), "{code:?}: {said}");
+    assert_eq!(overtaken(&one_node(), &split, &split), (Some(0), String::new()));
+}
+
+#[test]
 fn a_grant_that_cannot_be_read_back_is_not_reported_as_without_effect() {
     let cluster = one_node();
     does(&cluster, &["role", "create", "unanswered"]);

@@ -215,7 +215,8 @@ pub(crate) async fn replace_peer(args: &ReplacePeerArgs) -> Result<Answer, Failu
         let picture = admin.look(region).await?;
         let is_whole = |now: &Region| voters(now) >= voters(&before) && now.peers.iter().all(|it| it.id != old.id);
         if picture.leader_up_to_date().is_some_and(|leader| is_whole(&leader.region)) {
-            let said = format!("peer {} of region {region} on store {store} was replaced", old.id);
+            let done = if learner { "removed; placement does not replace a learner" } else { "replaced" };
+            let said = format!("peer {} of region {region} on store {store} was {done}", old.id);
             return Ok(cluster.answer(region, &picture, &said));
         }
         if let Err(failure) = pause(deadline, "placement has not added a new peer yet", true).await {

@@ -5,6 +5,7 @@
 //! election, a lost answer or another operator's change costs a turn of the loop, and a command that is run twice does
 //! nothing the second time.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use nokv_percolator::Key;
@@ -24,7 +25,7 @@ use super::merge::merge;
 use super::refill::refill;
 use super::show::{self, bound};
 use crate::cli::connect::block_on;
-use crate::cli::exit::{Answer, Failure};
+use crate::cli::exit::{Answer, Exit, Failure};
 use crate::key_view::Names;
 
 /// A transfer that was begun may come to nothing; it is begun again after this many looks.
@@ -85,6 +86,7 @@ async fn split(args: &SplitArgs) -> Result<Answer, Failure> {
     if keys.iter().any(KeyText::is_unbounded) {
         return Err(Failure::usage("a split key is required, and - is not a key (use hex:2d for the key \"-\")"));
     }
+    let mut is_confirmed = false;
     let done = drive_until_done(deadline, async |sent| {
         let picture = admin.look(args.region).await?;
         let leader = match leader_of(args.region, &picture)? {
@@ -96,17 +98,31 @@ async fn split(args: &SplitArgs) -> Result<Answer, Failure> {
             return Err(not_inside(&leader.region, key));
         }
         if inside.is_empty() {
+            if !is_confirmed {
+                check_bounds(&admin.all_regions().await?, &keys)?;
+            }
             return Ok(ControlFlow::Break(picture));
         }
         let regions = new_regions(&leader.region, &inside, &args.ids)?;
         let request = SplitRequest { region_id: args.region, region_epoch: leader.region.region_epoch, regions };
         let call = |mut client: AdminClient<_>| async move { client.split(request).await };
-        Ok(ControlFlow::Continue(admin.request(leader.store, call).await))
+        let taken = admin.request(leader.store, call).await;
+        is_confirmed |= taken == Taken::Done && outside.is_empty();
+        Ok(ControlFlow::Continue(taken))
     })
     .await?;
     let names: Vec<_> = keys.iter().map(ToString::to_string).collect();
     let said = format!("region {} is split at {}", args.region, names.join(", "));
     Ok(args.cluster.answer(args.region, &done, &said))
+}
+
+/// Fails unless each key is a bound of a region. Another split may have taken it out of the one that was to be split.
+fn check_bounds(regions: &[metapb::Region], keys: &[KeyText]) -> Result<(), Failure> {
+    let bounds: BTreeSet<_> = regions.iter().flat_map(|it| [&it.start_key, &it.end_key]).collect();
+    match keys.iter().find(|key| !bounds.contains(&Key::encode(key.as_bytes()).into_encoded())) {
+        Some(key) => Err(Failure::error(format!("{key} is now in another region, which is not split there"))),
+        None => Ok(()),
+    }
 }
 
 /// With the ids that were given, if any, shared out in order.
@@ -202,17 +218,21 @@ fn check_may_lead(region: &metapb::Region, store: u64) -> Result<(), Failure> {
 /// The argument of `step` says whether a change was sent before: after that a refusal cannot say "nothing was changed".
 ///
 /// # Errors
-/// A store refuses for good; the deadline passes, which is undetermined once a change was sent; or `step` fails.
+/// A store refuses for good, the deadline passes, or `step` fails. Each is undetermined once a change was sent.
 pub(crate) async fn drive_until_done<T>(
     deadline: Instant,
     mut step: impl AsyncFnMut(bool) -> Result<ControlFlow<T, Taken>, Failure>,
 ) -> Result<T, Failure> {
     let mut sent = false;
     loop {
-        match step(sent).await? {
+        let conclude = move |failure: Failure| match sent && failure.exit != Exit::Undetermined {
+            true => failure.after_change("an earlier request may have taken effect; check with `nokv regions`"),
+            false => failure,
+        };
+        match step(sent).await.map_err(conclude)? {
             ControlFlow::Break(done) => return Ok(done),
             ControlFlow::Continue(Taken::Done) => sent = true,
-            ControlFlow::Continue(Taken::Refused(why)) => return Err(refused(&why)),
+            ControlFlow::Continue(Taken::Refused(why)) => return Err(conclude(refused(&why))),
             ControlFlow::Continue(Taken::NotYet(why)) => pause(deadline, &why, sent).await?,
             ControlFlow::Continue(Taken::Unknown(why)) => {
                 sent = true;
@@ -266,4 +286,28 @@ fn unknown(region: u64, picture: &Picture) -> Failure {
         Failure::error(tag(ErrorCode::Unavailable, text))
     };
     failure.with_advice("list the regions with `nokv regions`")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn any_failure_is_undetermined_once_a_change_was_sent() {
+        let why = String::new;
+        for (first, exit) in [
+            (Taken::NotYet(why()), Exit::Error),
+            (Taken::Unknown(why()), Exit::Undetermined),
+            (Taken::Done, Exit::Undetermined),
+        ] {
+            for last in [Ok(Taken::Refused(why())), Err(refused(""))] {
+                let mut steps = vec![last, Ok(first.clone())];
+                let step = async |_| steps.pop().unwrap().map(ControlFlow::Continue);
+                let failure = drive_until_done::<()>(Instant::now() + Duration::from_secs(5), step).await.unwrap_err();
+                assert_eq!(failure.exit, exit, "{first:?}");
+            }
+        }
+    }
 }

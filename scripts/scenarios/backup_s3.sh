@@ -51,6 +51,9 @@ objects() { s3 "$S3/backups?list-type=2&prefix=main%2Fbackups%2F${1//\//%2F}" | 
 has_state() { [[ $(newest state) == "$1" ]]; }
 has_file() { objects "$1" | grep -q .; }
 log_status() { { nokv backup log status --json || true; } | json "$1"; }
+# The exit code is 1 while the cluster has a problem.
+cluster_status() { { nokv cluster status --json || true; } | json "$1"; }
+has_log_problem() { [[ $(cluster_status "it['problems']") == *log[\ -]backup* ]]; }
 has_log_error() { [[ $(log_status "'503' in (it['error'] or '')") == True ]]; }
 is_logged() { [[ $(log_status "it['checkpoint'] >= $1") == True ]]; }
 restore_to() { "$NOKV_BIN" restore --to "$1" "${NEW[@]}" >>restore.log 2>&1; }
@@ -123,7 +126,7 @@ expect_backup "$KEYS"
 
 say "the server is slow, and the coordinator is killed"
 eventually nokv cluster status
-leader=$(nokv cluster status --json | json "it['placement']['leader_store_id']")
+leader=$(cluster_status "it['placement']['leader_store_id']")
 echo unfinished >mode
 nokv backup create &
 PID[command]=$!
@@ -160,7 +163,8 @@ for fault in slow flaky down ok; do
   nokv put "log-$fault" "$RANDOM" >/dev/null
   if [[ $fault == down ]]; then
     eventually has_log_error
-    leader=$(nokv cluster status --json | json "it['placement']['leader_store_id']")
+    eventually has_log_problem
+    leader=$(cluster_status "it['placement']['leader_store_id']")
     kill -9 "${PID[$leader]}"
   fi
   eventually nokv delete "key${#moments[@]}"

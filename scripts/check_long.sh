@@ -60,7 +60,7 @@ obstacle() {
     backup_s3) programs=(weed ip) ;;
     doctor) programs=(jq cc) ;;
     history) programs=(go) ;;
-    sharding) programs=(jq) ;;
+    sharding | http-suite) programs=(jq) ;;
     gateway_memory | memory_limit) programs=(curl) ;;
     recover | restore | restore_point_in_time | standby) programs=(jq ip) ;;
     prometheus) ((EUID == 0)) && programs=(prometheus promtool faketime curl jq) || echo "needs root" ;;

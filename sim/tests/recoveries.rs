@@ -72,6 +72,12 @@ fn a_recovery_ends_without_a_lost_store_that_nobody_knows() {
     assert!(run_all(262_063..262_064).writes[0] > 0);
 }
 
+/// A survivor has not registered yet, and only placement's map shows that it has a replica.
+#[test]
+fn a_recovery_waits_for_a_survivor_that_has_not_registered() {
+    assert_eq!(run_all(322_031..322_032).created, 0);
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn regions_are_recovered_for_many_seeds() {

@@ -8,6 +8,9 @@ use std::time::Duration;
 use nokv_client::{Client, Options, PlacementLeader, PlacementLink, Timestamp};
 use nokv_placement::recovery::{Recovery, recover};
 use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context, UnsafeDestroyRangeRequest};
+use nokv_proto::nokvpb::change_recovery_request::Step;
+use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
+use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence, FencedStore};
 use nokv_proto::pdpb::{AllocIdRequest, GetRegionRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_server::maintenance::{Calls, Coordinator};
@@ -248,6 +251,29 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     let rows = try_run(&cluster, 1, "scan").unwrap().to_string();
     assert!(rows.contains("after") && !rows.contains("before"), "{rows}");
     assert_refused(plan(&cluster, lost), "no region has lost its majority");
+}
+
+/// The fence is that of a placement which was rebuilt from a replica without the record of store 9.
+#[test]
+fn a_recovery_needs_every_survivor_of_the_last_fence() {
+    let (mut cluster, runtime) = (start(&["--replicas", "1"]), Runtime::new().unwrap());
+    cluster.kill(1);
+    let link = PlacementLink::new([cluster.node(3).proxy.address.clone()]);
+    let begin = |leader: PlacementLeader| async move {
+        let lost = vec![FencedStore { store_id: 1, ..FencedStore::default() }];
+        let fence = Some(Fence { cluster_id: leader.cluster_id, number: 1, lost, surviving_store_ids: vec![2, 3, 9] });
+        let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, ..Default::default() };
+        RecoveryFenceClient::new(leader.channel()).change_recovery(request).await
+    };
+    until("a recovery", || runtime.block_on(link.ask(begin)).map_err(|status| status.to_string()));
+
+    let plan = format!("recover plan --out {}", cluster.path("plan.json").display());
+    let missing = "neither running nor named as lost: store 9 (its address is unknown";
+    assert_refused(try_run(&cluster, 2, &plan), missing);
+    assert_eq!(try_run(&cluster, 2, &format!("{plan} --lost 9")).unwrap()["lost_store_ids"], json!([1, 9]));
+    (2..=3).for_each(|store| cluster.kill(store));
+    assert_refused(recover_placement(&cluster, 3, "--lost 2 --dry-run"), missing);
+    recover_placement(&cluster, 3, "--lost 2,9 --dry-run").unwrap();
 }
 
 #[test]

@@ -137,8 +137,9 @@ impl Coordinator {
         if lost.contains(&id) {
             return Err(Error::refused(format!("this directory belongs to store {id}, which is named as lost")));
         }
-        let members = survivors.iter().flat_map(|it| it.member_store_ids.clone()).filter(|id| !is_removed(*id));
-        add_stores(&mut stores, members.chain(fenced()));
+        let members = survivors.iter().flat_map(|it| &it.member_store_ids);
+        let mentioned = members.chain(&last.surviving_store_ids).copied().filter(|id| !is_removed(*id));
+        add_stores(&mut stores, mentioned.chain(fenced()));
         stores.retain(|store| store.store_id != id);
         let lost = survey.account_for(&stores, &lost, &last)?;
         if have_majority(&survivors) && !is_rewriting {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::survey::{Survey, add_stores};
 use super::{Cause, Coordinator, Error};
-use crate::fence::next_fence;
+use crate::fence::{next_fence, placement_regions};
 
 /// How long regions that have a majority get to elect a leader: several election timeouts.
 const ELECTIONS_MAX: Duration = Duration::from_secs(20);
@@ -115,7 +115,12 @@ impl Situation {
         let addresses = stores.iter().map(|store| store.address.clone()).collect();
         let survey = Survey::take(addresses, reassigned, last.cluster_id, coordinator).await?;
         let members = survey.running.values().flat_map(|it| it.inspection.member_store_ids.clone());
-        add_stores(&mut stores, members.filter(|id| !read.removed_store_ids.contains(id)));
+        // A store with the last replica of a range may have no record: one of a topology file has replicas before it
+        // registers, and placement may have been rebuilt from a replica that missed the registration.
+        let mapped = placement_regions(&coordinator.link).await.map_err(Error::unreached)?;
+        let mapped = mapped.iter().flat_map(|it| &it.peers).map(|peer| peer.store_id);
+        let mentioned = members.chain(mapped).chain(last.surviving_store_ids.iter().copied());
+        add_stores(&mut stores, mentioned.filter(|id| !read.removed_store_ids.contains(id)));
         let lost = survey.account_for(&stores, &lost, &last)?;
         let fence = next_fence(&last, &lost, survey.running.keys().copied().collect());
 

@@ -160,6 +160,7 @@ impl Survey {
     pub(super) fn describe(&self, FencedStore { store_id, address, .. }: &FencedStore) -> String {
         match self.unreachable.get(address) {
             Some(why) => format!("store {store_id} at {address} ({why})"),
+            None if address.is_empty() => format!("store {store_id} (its address is unknown, so it may be running)"),
             None => format!("store {store_id}"),
         }
     }

@@ -114,7 +114,10 @@ fn recover_on_store_3(cluster: &mut Cluster) {
     assert_refused(recover_placement(cluster, 3, "--lost 1 --lost-are-off"), "neither running nor named as lost");
     assert_refused(recover_placement(cluster, 3, "--lost 1,2,3 --lost-are-off"), "which is named as lost");
     assert_refused(recover_placement(cluster, 3, "--lost 1,2,9 --lost-are-off"), "store 9 not found");
-    assert_eq!(recover_placement(cluster, 3, "--lost 1,2 --dry-run").unwrap()["dry_run"], true);
+    let [stopped, own] = [1, 3].map(|store| format!("--lost 1,2 --addr {}", cluster.node(store).proxy.address));
+    assert_refused(recover_placement(cluster, 3, &format!("{stopped} --lost-are-off")), "no surviving store responds");
+    let preview = recover_placement(cluster, 3, &format!("{own} --dry-run")).unwrap();
+    assert!(preview["dry_run"] == true && preview.to_string().contains("keep store 3"), "{preview}");
     assert_eq!(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off").unwrap()["recovery_number"], 1);
     assert_refused(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off"), "needs no recovery");
     cluster.start(3);

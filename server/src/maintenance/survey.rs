@@ -153,7 +153,8 @@ impl Survey {
             return Ok(lost);
         }
         let failure = Error::refused(format!("neither running nor named as lost: {}", missing.join("; ")));
-        Err(failure.with_advice("start every surviving node; name the others with --lost"))
+        Err(failure
+            .with_advice("start every surviving node, wait a few seconds and retry; name the others with --lost"))
     }
 
     /// The store, and why it did not answer.

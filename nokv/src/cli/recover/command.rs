@@ -71,7 +71,7 @@ pub(super) struct PlacementArgs {
     confirmation: Confirmation,
     #[command(flatten)]
     pub(super) consent: ConsentArgs,
-    /// Address of a surviving node, if it differs from the one that the directory has recorded; may be repeated
+    /// Address of another surviving node, which the directory may not have recorded; may be repeated
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) addr: Vec<String>,
     /// Address of a lost store that now belongs to another program; may be repeated

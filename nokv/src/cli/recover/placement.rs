@@ -1,6 +1,7 @@
 //! `nokv recover status` and `nokv recover placement`.
 //! Neither needs a placement leader; the second works in the directory of a stopped node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nokv_client::{PlacementLink, Timestamp};
@@ -85,6 +86,15 @@ fn check_timestamps(survivors: &mut [StoreInspection], bound_ms: u64, action: Fu
     Ok(())
 }
 
+/// The fence would exclude a survivor that does not respond for good. It may have the former address of a lost store.
+fn check_addresses(planned: Fenced, of_others: &BTreeSet<String>) -> Result<Fenced, Failure> {
+    match planned.survey.unreachable.iter().find(|(address, _)| of_others.contains(*address)) {
+        Some((address, why)) => Err(Failure::refused(format!("no surviving store responds at {address} ({why})"))
+            .with_advice("start that node or correct --addr; omit the addresses of this node and of lost nodes")),
+        None => Ok(planned),
+    }
+}
+
 pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::error(format!("{}: {error}", args.workdir.display()));
     let tls = args.tls.load().map_err(Failure::usage)?;
@@ -98,7 +108,11 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     };
     let id = stopped.me.store_id;
     let coordinator = coordinator(PlacementLink::new(args.addr.clone()).with_tls(tls), Duration::ZERO);
-    let plan = || coordinator.plan_fence(stopped.clone(), &args.lost, &args.reassigned);
+    let mut of_others = coordinator.link.addresses();
+    of_others.retain(|address| !stopped.stores.iter().any(|it| it.store_id == id && it.address == *address));
+    let plan = async || {
+        check_addresses(coordinator.plan_fence(stopped.clone(), &args.lost, &args.reassigned).await?, &of_others)
+    };
     let (mut planned, me) = (plan().await?, directory.disk.inspect(true).map_err(|error| failed(&error))?);
     let with_me = |mut survivors: Vec<StoreInspection>| {
         survivors.push(me.clone());
@@ -107,7 +121,9 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     with_me(planned.survivors.clone())?;
     if args.consent.shows_preview() {
         let lost = stores_text(planned.fence.lost.iter().map(|it| it.store_id));
-        let preview = Preview::new(format!("give up {lost}, and make store {id} the only member of placement"));
+        let kept = stores_text(BTreeSet::from_iter(planned.fence.surviving_store_ids.clone()));
+        let preview =
+            Preview::new(format!("give up {lost}, keep {kept}, and make store {id} the only member of placement"));
         let preview = preview.cluster(planned.fence.cluster_id, args.workdir.display());
         if let Some(answer) = args.consent.confirm(&preview, args.output.json)? {
             return Ok(answer);

@@ -60,7 +60,7 @@ impl Cluster {
         node.proxy.forward_to(&node.running.insert(Node::spawn(&mut command)).address);
     }
 
-    fn running(&self, store: usize) -> &Node {
+    pub fn running(&self, store: usize) -> &Node {
         self.node(store).running.as_ref().unwrap()
     }
 

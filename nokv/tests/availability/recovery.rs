@@ -118,7 +118,8 @@ fn recover_on_store_3(cluster: &mut Cluster) {
     assert_refused(recover_placement(cluster, 3, &format!("{stopped} --lost-are-off")), "no surviving store responds");
     let preview = recover_placement(cluster, 3, &format!("{own} --dry-run")).unwrap();
     assert!(preview["dry_run"] == true && preview.to_string().contains("keep store 3"), "{preview}");
-    assert_eq!(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off").unwrap()["recovery_number"], 1);
+    let done = recover_placement(cluster, 3, "--lost 1,2 --lost-are-off").unwrap();
+    assert_eq!((&done["recovery_number"], &done["surviving_store_ids"]), (&json!(1), &json!([3])));
     assert_refused(recover_placement(cluster, 3, "--lost 1,2 --lost-are-off"), "needs no recovery");
     cluster.start(3);
 
@@ -280,6 +281,17 @@ fn a_recovery_needs_every_survivor_of_the_last_fence() {
 }
 
 #[test]
+fn a_store_that_runs_at_an_unregistered_address_is_not_given_up() {
+    let mut cluster = start(&[]);
+    cluster.add(&[]);
+    cluster.until_status("four stores", |status| status["stores"].get(3).is_some());
+    cluster.node(4).proxy.set_cut(true);
+    let (out, address) = (cluster.path("plan.json"), &cluster.running(4).address);
+    let plan = format!("recover plan --out {} --lost 4 --addr {address}", out.display());
+    assert_refused(try_run(&cluster, 2, &plan), &format!("store 4 is running at {address}"));
+}
+
+#[test]
 fn a_run_that_continues_after_the_recovery_executes_no_step() {
     let (mut cluster, runtime) = (start(&["--replicas", "1"]), Runtime::new().unwrap());
     let lost = regions(&cluster)[0]["peers"][0]["store_id"].as_u64().unwrap();
@@ -292,6 +304,7 @@ fn a_run_that_continues_after_the_recovery_executes_no_step() {
     let survivor = cluster.node(lost as usize % 3 + 1).proxy.address.clone();
     let coordinator = Coordinator {
         link: PlacementLink::new([survivor.clone()]),
+        named_addresses: Vec::new(),
         timeout: Duration::from_secs(60),
         is_occupied: |_| Box::pin(async { false }),
         range_text: |range| format!("{range:?}"),

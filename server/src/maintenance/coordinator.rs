@@ -22,6 +22,8 @@ const RECOVER_PLACEMENT: &str =
 pub struct Coordinator {
     /// The cluster.
     pub link: PlacementLink,
+    /// Where the operator says that stores run. Placement may have recorded other addresses.
+    pub named_addresses: Vec<String>,
     /// How long each step waits for a placement leader.
     pub timeout: Duration,
     /// Whether any program runs at an address.

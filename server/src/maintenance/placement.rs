@@ -89,6 +89,20 @@ fn check_fences(fences: &[Fence], survivors: &[StoreInspection]) -> Result<(), E
     Ok(())
 }
 
+/// Checks that `fence` excludes no survivor that has replicas. A recovery that is continued keeps its first fence.
+fn check_kept(fence: &Fence, survivors: &[StoreInspection]) -> Result<(), Error> {
+    for store in survivors.iter().filter(|store| !store.member_store_ids.is_empty()) {
+        let (id, known) = (store.store_id, store.fence.as_ref().map_or(0, |it| it.number));
+        if known < fence.number && !fence.surviving_store_ids.contains(&id) {
+            let text = format!("recovery {} has begun without store {id}, which cannot be added", fence.number);
+            return Err(Error::refused(text).with_advice(
+                "stop that node, save its data with `nokv db export --allow-incomplete`, and continue without it",
+            ));
+        }
+    }
+    Ok(())
+}
+
 impl Fenced {
     /// Installs the fence, and reads the reports again. `me` is the stopped store.
     pub async fn install(self, me: &StoreInspection) -> Result<Self, Error> {
@@ -142,13 +156,14 @@ impl Coordinator {
         add_stores(&mut stores, mentioned.chain(fenced()));
         stores.retain(|store| store.store_id != id);
         let lost = survey.account_for(&stores, &lost, &last)?;
+        let fence = next_fence(&last, &lost, survivors.iter().map(|it| it.store_id).collect());
+        check_kept(&fence, &survivors)?;
         if have_majority(&survivors) && !is_rewriting {
             let failure = Error::refused("placement has a majority on the surviving stores, and needs no recovery");
             return Err(failure.with_advice("start this node, and run `nokv recover plan`"));
         }
         check_log(&me, &survivors)?;
 
-        let fence = next_fence(&last, &lost, survivors.iter().map(|it| it.store_id).collect());
         let survivors = survey.watermarks().await?;
         Ok(Fenced { losses: survey.explain_losses(&fence, &last), fence, survey, survivors })
     }
@@ -247,5 +262,18 @@ mod tests {
         let fences = [2, 3].map(|store| Fence { number: 1, lost: lost(store), ..Fence::default() });
         let is_accepted = |id| check_fences(&fences, &[store(1, (1, 1), 1, &[]), store(id, (1, 1), 1, &[])]).is_ok();
         assert_eq!([2, 3, 4].map(is_accepted), [false, false, true]);
+    }
+
+    #[test]
+    fn a_store_with_replicas_that_the_fence_would_exclude_is_refused() {
+        let fence = |number| Fence { number, surviving_store_ids: vec![3], ..Fence::default() };
+        let is_accepted = |store_id, known, member_store_ids| {
+            let store = StoreInspection { store_id, fence: Some(fence(known)), member_store_ids, ..Default::default() };
+            check_kept(&fence(1), &[store]).is_ok()
+        };
+        assert!(!is_accepted(4, 0, vec![4]));
+        assert!(is_accepted(3, 0, vec![3]), "a survivor");
+        assert!(is_accepted(4, 0, vec![]), "an empty store");
+        assert!(is_accepted(4, 1, vec![4]), "a store that joined after the recovery");
     }
 }

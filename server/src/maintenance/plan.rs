@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::replica_report::State as ReplicaState;
-use nokv_proto::nokvpb::{Fence, StoreReport};
+use nokv_proto::nokvpb::{Fence, FencedStore, StoreReport};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::survey::{Survey, add_stores};
+use super::survey::{Survey, add_stores, is_lost};
 use super::{Cause, Coordinator, Error};
 use crate::fence::{next_fence, placement_regions};
 
@@ -100,6 +100,27 @@ fn nothing_to_recover() -> Error {
     failure.with_advice("add new nodes, and remove the lost stores with `nokv store remove`")
 }
 
+/// Checks that none of the `stores` that `survey` has missed runs at an address which only the operator knows.
+async fn check_registered(
+    coordinator: &Coordinator,
+    stores: &[FencedStore],
+    survey: &Survey,
+    last: &Fence,
+) -> Result<(), Error> {
+    let mut unrecorded = coordinator.named_addresses.clone();
+    unrecorded.retain(|address| stores.iter().all(|store| store.address != *address));
+    // All count as reassigned: only a store that identifies itself matters here.
+    let found =
+        Survey::take(unrecorded.iter().cloned().collect(), &unrecorded, last.cluster_id, coordinator).await?.running;
+    let missed = stores.iter().map(|it| it.store_id).filter(|id| !survey.running.contains_key(id));
+    let Some(store) = missed.filter(|id| !is_lost(last, *id)).find_map(|id| found.get(&id)) else { return Ok(()) };
+    let (id, address) = (store.inspection.store_id, &store.address);
+    Err(Error::refused(format!("store {id} is running at {address}, but has not registered that address")).with_advice(
+        "do not name it as lost; wait a few seconds and retry, or restart it with --join and the address of placement, \
+         and check its --advertise-addr",
+    ))
+}
+
 impl Situation {
     /// Asks placement and all stores. It changes nothing.
     pub async fn find(coordinator: &Coordinator, lost: &[u64], reassigned: &[String]) -> Result<Self, Error> {
@@ -121,6 +142,7 @@ impl Situation {
         let mapped = mapped.iter().flat_map(|it| &it.peers).map(|peer| peer.store_id);
         let mentioned = members.chain(mapped).chain(last.surviving_store_ids.iter().copied());
         add_stores(&mut stores, mentioned.filter(|id| !read.removed_store_ids.contains(id)));
+        check_registered(coordinator, &stores, &survey, &last).await?;
         let lost = survey.account_for(&stores, &lost, &last)?;
         let fence = next_fence(&last, &lost, survey.running.keys().copied().collect());
 

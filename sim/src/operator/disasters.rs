@@ -175,6 +175,7 @@ impl Story {
 pub(super) fn coordinator(call: &Call) -> Coordinator {
     Coordinator {
         link: call.addr.link.placement_link().expect("each cluster has placement"),
+        named_addresses: Vec::new(),
         timeout: Duration::from_secs(10),
         is_occupied: |_| Box::pin(async { false }),
         range_text: |range| format!("{range:?}"),

@@ -26,6 +26,7 @@ pub(super) async fn recover(
 ) -> Result<Outcome, String> {
     let coordinator = Coordinator {
         link,
+        named_addresses: Vec::new(),
         timeout: Duration::from_secs(10),
         is_occupied: |_| Box::pin(async { false }),
         range_text: |range| format!("{range:?}"),

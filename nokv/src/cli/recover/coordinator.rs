@@ -26,7 +26,8 @@ async fn is_occupied(address: String) -> bool {
 }
 
 pub(super) fn coordinator(link: PlacementLink, timeout: Duration) -> Coordinator {
-    Coordinator { link, timeout, is_occupied: |address| Box::pin(is_occupied(address)), range_text }
+    let named_addresses = Vec::from_iter(link.addresses());
+    Coordinator { link, named_addresses, timeout, is_occupied: |address| Box::pin(is_occupied(address)), range_text }
 }
 
 impl ClusterArgs {

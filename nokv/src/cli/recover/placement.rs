@@ -141,16 +141,19 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     let state = directory.rewrite(&fence, &survivors).map_err(|error| unfinished(failed(&error)))?;
 
     let (number, lost) = (state.recovery_number(), fence.lost.iter().map(|it| it.store_id).collect::<Vec<_>>());
+    let kept = BTreeSet::from_iter(fence.surviving_store_ids);
     let value = json!({
         "recovery_number": number, "store_id": id, "lost_store_ids": lost, "next_id": state.next_id(),
         "timestamp_bound_ms": state.timestamp_bound_ms(), "safe_point": state.safe_point(),
-        "unreachable": survey.unreachable,
+        "unreachable": survey.unreachable, "surviving_store_ids": kept,
     });
     let text = format!(
         "{losses}recovery {number}: store {id} is the only member of placement; lost: {}\n\
+         kept: {}\n\
          timestamps continue after {}, ids at {}\n\
          Start this node, then run `nokv recover plan`.",
         stores_text(lost),
+        stores_text(kept),
         date_of(Timestamp::compose(state.timestamp_bound_ms(), 0).0),
         state.next_id(),
     );

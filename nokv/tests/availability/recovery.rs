@@ -1,7 +1,8 @@
 //! `nokv recover`: one node of three survives with all of its data, the cluster grows again, and the lost nodes are
 //! stopped when they return. A range without any replica is created empty only on request.
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use nokv_placement::recovery::{Recovery, recover};
 use nokv_proto::kvrpcpb::{BatchRollbackRequest, Context, UnsafeDestroyRangeRequest};
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::recovery_fence_client::RecoveryFenceClient;
-use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence, FencedStore};
+use nokv_proto::nokvpb::{ChangeRecoveryRequest, Fence, FencedStore, InspectStoreRequest, InstallFenceRequest};
 use nokv_proto::pdpb::{AllocIdRequest, GetRegionRequest};
 use nokv_proto::tikvpb::tikv_client::TikvClient;
 use nokv_server::maintenance::{Calls, Coordinator};
@@ -280,6 +281,25 @@ fn a_recovery_needs_every_survivor_of_the_last_fence() {
     recover_placement(&cluster, 3, "--lost 2,9 --dry-run").unwrap();
 }
 
+/// The fence is that of an interrupted `recover placement`, which knew nothing of store 2.
+#[test]
+fn a_recovery_is_not_continued_beside_a_survivor_that_it_excludes() {
+    let (mut cluster, runtime) = (start(&[]), Runtime::new().unwrap());
+    (1..=2).for_each(|store| cluster.kill(store));
+    let address = &cluster.node(3).proxy.address;
+    let link = PlacementLink::new([address.clone()]);
+    runtime.block_on(async {
+        let mut client = RecoveryFenceClient::new(link.dial(address).unwrap());
+        let last = client.inspect_store(InspectStoreRequest::default()).await.unwrap().into_inner().fence.unwrap();
+        let lost = vec![FencedStore { store_id: 1, ..FencedStore::default() }];
+        let fence = Some(Fence { number: 1, lost, surviving_store_ids: vec![3], ..last });
+        client.install_fence(InstallFenceRequest { store_id: 3, fence }).await.unwrap();
+    });
+    cluster.kill(3);
+    cluster.start(2);
+    assert_refused(recover_placement(&cluster, 3, "--lost 1 --dry-run"), "recovery 1 has begun without store 2");
+}
+
 #[test]
 fn a_store_that_runs_at_an_unregistered_address_is_not_given_up() {
     let mut cluster = start(&[]);
@@ -287,8 +307,21 @@ fn a_store_that_runs_at_an_unregistered_address_is_not_given_up() {
     cluster.until_status("four stores", |status| status["stores"].get(3).is_some());
     cluster.node(4).proxy.set_cut(true);
     let (out, address) = (cluster.path("plan.json"), &cluster.running(4).address);
-    let plan = format!("recover plan --out {} --lost 4 --addr {address}", out.display());
-    assert_refused(try_run(&cluster, 2, &plan), &format!("store 4 is running at {address}"));
+    let plan = |flags: &str| try_run(&cluster, 2, &format!("recover plan --out {} --lost 4 {flags}", out.display()));
+    let recorded = &cluster.node(4).proxy.address;
+    let said = format!("store 4 is running at {address}, but has not registered that address; at {recorded}: ");
+    assert_refused(plan(&format!("--addr {address}")), &said);
+
+    // To a client without its certificates, a node responds with a TLS alert.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().take(1000).flatten() {
+            drop(stream.read(&mut [0; 1024]).and_then(|_| stream.write_all(b"\x15\x03\x03\x00\x02\x02\x28")));
+        }
+    });
+    assert_refused(plan(&format!("--addr {address}")), &format!("store 4 may be running at {address}"));
+    assert_refused(plan(&format!("--addr {address} --reassigned {address}")), "no region has lost its majority");
 }
 
 #[test]

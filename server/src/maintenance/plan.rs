@@ -11,7 +11,7 @@ use nokv_proto::nokvpb::{Fence, FencedStore, StoreReport};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::survey::{Survey, add_stores, is_lost};
+use super::survey::{Survey, add_stores, is_lost, stores_text};
 use super::{Cause, Coordinator, Error};
 use crate::fence::{next_fence, placement_regions};
 
@@ -100,25 +100,35 @@ fn nothing_to_recover() -> Error {
     failure.with_advice("add new nodes, and remove the lost stores with `nokv store remove`")
 }
 
-/// Checks that none of the `stores` that `survey` has missed runs at an address which only the operator knows.
-async fn check_registered(
+/// Checks that none of the `stores` that `survey` has missed may run at an address which only the operator knows.
+async fn check_unrecorded(
     coordinator: &Coordinator,
     stores: &[FencedStore],
     survey: &Survey,
+    reassigned: &[String],
     last: &Fence,
 ) -> Result<(), Error> {
-    let mut unrecorded = coordinator.named_addresses.clone();
+    let is_missed = |id| !survey.running.contains_key(&id) && !is_lost(last, id);
+    let missed: Vec<_> = stores.iter().filter(|store| is_missed(store.store_id)).collect();
+    if missed.is_empty() {
+        return Ok(());
+    }
+    let mut unrecorded = BTreeSet::from_iter(coordinator.named_addresses.clone());
     unrecorded.retain(|address| stores.iter().all(|store| store.address != *address));
-    // All count as reassigned: only a store that identifies itself matters here.
-    let found =
-        Survey::take(unrecorded.iter().cloned().collect(), &unrecorded, last.cluster_id, coordinator).await?.running;
-    let missed = stores.iter().map(|it| it.store_id).filter(|id| !survey.running.contains_key(id));
-    let Some(store) = missed.filter(|id| !is_lost(last, *id)).find_map(|id| found.get(&id)) else { return Ok(()) };
-    let (id, address) = (store.inspection.store_id, &store.address);
-    Err(Error::refused(format!("store {id} is running at {address}, but has not registered that address")).with_advice(
-        "do not name it as lost; wait a few seconds and retry, or restart it with --join and the address of placement, \
-         and check its --advertise-addr",
-    ))
+    let named = Survey::take(unrecorded, reassigned, last.cluster_id, coordinator).await?;
+    if let Some((store, found)) = missed.iter().find_map(|it| Some((it, named.running.get(&it.store_id)?))) {
+        let (id, address, recorded) = (store.store_id, &found.address, &store.address);
+        let why = survey.unreachable.get(recorded).map_or_else(String::new, |why| format!("; at {recorded}: {why}"));
+        let text = format!("store {id} is running at {address}, but has not registered that address{why}");
+        return Err(Error::refused(text).with_advice(
+            "do not name it as lost; wait a few seconds and retry, then check that this machine reaches its \
+             --advertise-addr, and that its --join list or topology file has an address of placement",
+        ));
+    }
+    let Some((address, why)) = named.unidentified() else { return Ok(()) };
+    let missed = stores_text(BTreeSet::from_iter(missed.iter().map(|it| it.store_id)));
+    Err(Error::refused(format!("{missed} may be running at {address}, where a program was not identified ({why})"))
+        .with_advice("if that is a node, check --certs-dir and its log, or stop it; otherwise remove it from --addr"))
 }
 
 impl Situation {
@@ -142,7 +152,7 @@ impl Situation {
         let mapped = mapped.iter().flat_map(|it| &it.peers).map(|peer| peer.store_id);
         let mentioned = members.chain(mapped).chain(last.surviving_store_ids.iter().copied());
         add_stores(&mut stores, mentioned.filter(|id| !read.removed_store_ids.contains(id)));
-        check_registered(coordinator, &stores, &survey, &last).await?;
+        check_unrecorded(coordinator, &stores, &survey, reassigned, &last).await?;
         let lost = survey.account_for(&stores, &lost, &last)?;
         let fence = next_fence(&last, &lost, survey.running.keys().copied().collect());
 

@@ -157,6 +157,11 @@ impl Survey {
             .with_advice("start every surviving node, wait a few seconds and retry; name the others with --lost"))
     }
 
+    /// An address at which a program runs that could not be identified, and why not.
+    pub(super) fn unidentified(&self) -> Option<(&String, &String)> {
+        self.unreachable.iter().find(|(address, _)| self.occupied.contains(*address))
+    }
+
     /// The store, and why it did not answer.
     pub(super) fn describe(&self, FencedStore { store_id, address, .. }: &FencedStore) -> String {
         match self.unreachable.get(address) {

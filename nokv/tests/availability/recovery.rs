@@ -51,6 +51,16 @@ fn start(flags: &[&str]) -> Cluster {
     cluster
 }
 
+/// Creates a directory with the certificates of a new CA, of a node and of the client `ann`.
+fn certificates(cluster: &Cluster, name: &str) -> String {
+    let (certs, key) = (cluster.path(name).display().to_string(), cluster.path(name).with_extension("key"));
+    for command in [&["create-ca"][..], &["create-node", "127.0.0.1"], &["create-client", "ann"]] {
+        let flags = ["--certs-dir", &certs, "--ca-key", key.to_str().unwrap()];
+        assert_eq!(run(&[&["cert"], command, &flags].concat()).0, 0);
+    }
+    certs
+}
+
 fn put(cluster: &Cluster, key: &str, value: &str) {
     until("a write", || try_run(cluster, 1, &format!("put {key} {value}")));
 }
@@ -258,19 +268,26 @@ fn a_range_without_a_replica_is_created_empty_only_on_request() {
     assert_refused(plan(&cluster, lost), "no region has lost its majority");
 }
 
-/// The fence is that of a placement which was rebuilt from a replica without the record of store 9.
-#[test]
-fn a_recovery_needs_every_survivor_of_the_last_fence() {
-    let (mut cluster, runtime) = (start(&["--replicas", "1"]), Runtime::new().unwrap());
-    cluster.kill(1);
-    let link = PlacementLink::new([cluster.node(3).proxy.address.clone()]);
+/// Records recovery 1 in placement.
+fn begin_without_store_1(cluster: &Cluster, surviving_store_ids: Vec<u64>) {
+    let (runtime, link) = (Runtime::new().unwrap(), PlacementLink::new([cluster.node(3).proxy.address.clone()]));
+    let address = cluster.node(1).proxy.address.clone();
+    let lost = vec![FencedStore { store_id: 1, address, ..FencedStore::default() }];
+    let fence = &Fence { cluster_id: 0, number: 1, lost, surviving_store_ids };
     let begin = |leader: PlacementLeader| async move {
-        let lost = vec![FencedStore { store_id: 1, ..FencedStore::default() }];
-        let fence = Some(Fence { cluster_id: leader.cluster_id, number: 1, lost, surviving_store_ids: vec![2, 3, 9] });
+        let fence = Some(Fence { cluster_id: leader.cluster_id, ..fence.clone() });
         let request = ChangeRecoveryRequest { step: Step::Begin.into(), fence, ..Default::default() };
         RecoveryFenceClient::new(leader.channel()).change_recovery(request).await
     };
     until("a recovery", || runtime.block_on(link.ask(begin)).map_err(|status| status.to_string()));
+}
+
+/// The fence is that of a placement which was rebuilt from a replica without the record of store 9.
+#[test]
+fn a_recovery_needs_every_survivor_of_the_last_fence() {
+    let mut cluster = start(&["--replicas", "1"]);
+    cluster.kill(1);
+    begin_without_store_1(&cluster, vec![2, 3, 9]);
 
     let plan = format!("recover plan --out {}", cluster.path("plan.json").display());
     let missing = "neither running nor named as lost: store 9 (its address is unknown";
@@ -300,28 +317,53 @@ fn a_recovery_is_not_continued_beside_a_survivor_that_it_excludes() {
     assert_refused(recover_placement(&cluster, 3, "--lost 1 --dry-run"), "recovery 1 has begun without store 2");
 }
 
-#[test]
-fn a_store_that_runs_at_an_unregistered_address_is_not_given_up() {
+/// Four stores, of which the last cannot be reached at its recorded address.
+fn with_store_4_cut_off() -> Cluster {
     let mut cluster = start(&[]);
     cluster.add(&[]);
     cluster.until_status("four stores", |status| status["stores"].get(3).is_some());
     cluster.node(4).proxy.set_cut(true);
-    let (out, address) = (cluster.path("plan.json"), &cluster.running(4).address);
-    let plan = |flags: &str| try_run(&cluster, 2, &format!("recover plan --out {} --lost 4 {flags}", out.display()));
-    let recorded = &cluster.node(4).proxy.address;
-    let said = format!("store 4 is running at {address}, but has not registered that address; at {recorded}: ");
-    assert_refused(plan(&format!("--addr {address}")), &said);
+    cluster
+}
 
-    // To a client without its certificates, a node responds with a TLS alert.
+fn plan_without_store_4(cluster: &Cluster, flags: &str) -> Result<Value, String> {
+    try_run(cluster, 2, &format!("recover plan --out {} --lost 4 {flags}", cluster.path("plan.json").display()))
+}
+
+#[test]
+fn a_store_that_runs_at_an_unregistered_address_is_not_given_up() {
+    let cluster = with_store_4_cut_off();
+    let (address, recorded) = (&cluster.running(4).address, &cluster.node(4).proxy.address);
+    let said = format!("store 4 is running at {address}, but has not registered that address; at {recorded}: ");
+    assert_refused(plan_without_store_4(&cluster, &format!("--addr {address}")), &said);
+}
+
+#[test]
+fn no_store_is_given_up_while_a_named_node_refuses_the_client() {
+    let (cluster, mut secure) = (with_store_4_cut_off(), Cluster::new());
+    secure.add(&["--certs-dir", &certificates(&secure, "certs")]);
+    let address = &secure.running(1).address;
+    let plan = |flags: &str| plan_without_store_4(&cluster, &format!("--addr {address}{flags}"));
+    assert_refused(plan(""), &format!("store 4 may be running at {address}"));
+    assert_refused(plan(&format!(" --reassigned {address}")), "no region has lost its majority");
+}
+
+#[test]
+fn no_store_is_given_up_while_a_program_has_the_named_address_of_a_store_that_was_lost_before() {
+    let mut cluster = with_store_4_cut_off();
+    cluster.kill(1);
+    begin_without_store_1(&cluster, vec![2, 3, 4]);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
+    cluster.node(1).proxy.forward_to(&listener.local_addr().unwrap().to_string());
     std::thread::spawn(move || {
-        for mut stream in listener.incoming().take(1000).flatten() {
-            drop(stream.read(&mut [0; 1024]).and_then(|_| stream.write_all(b"\x15\x03\x03\x00\x02\x02\x28")));
+        for mut stream in listener.incoming().take(100_000).flatten() {
+            drop(stream.read(&mut [0; 4096]).and_then(|_| stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")));
         }
     });
-    assert_refused(plan(&format!("--addr {address}")), &format!("store 4 may be running at {address}"));
-    assert_refused(plan(&format!("--addr {address} --reassigned {address}")), "no region has lost its majority");
+    let address = &cluster.node(1).proxy.address;
+    let plan = |flags: &str| plan_without_store_4(&cluster, &format!("--addr {address}{flags}"));
+    assert_refused(plan(""), &format!("store 4 may be running at {address}"));
+    assert_eq!(plan(&format!(" --reassigned {address}")).unwrap()["lost_store_ids"], json!([1, 4]));
 }
 
 #[test]
@@ -415,14 +457,7 @@ fn a_recovery_needs_a_lost_majority_and_a_decision_on_whatever_is_in_doubt() {
     assert_refused(try_run(&cluster, 2, "recover status"), "different clusters");
     cluster.kill(3);
     let mut secure = Cluster::new();
-    let [certs, wrong] = ["certs", "wrong"].map(|name| {
-        let (certs, key) = (secure.path(name).display().to_string(), secure.path(name).with_extension("key"));
-        for command in [&["create-ca"][..], &["create-node", "127.0.0.1"], &["create-client", "ann"]] {
-            let flags = ["--certs-dir", &certs, "--ca-key", key.to_str().unwrap()];
-            assert_eq!(run(&[&["cert"], command, &flags].concat()).0, 0);
-        }
-        certs
-    });
+    let [certs, wrong] = ["certs", "wrong"].map(|name| certificates(&secure, name));
     secure.add(&["--certs-dir", &certs]);
     cluster.node(2).proxy.forward_to(&secure.node(1).proxy.address);
     let mut flags = format!("--lost 1,2 --lost-are-off --certs-dir {wrong} --user ann");

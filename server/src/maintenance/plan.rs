@@ -100,8 +100,8 @@ fn nothing_to_recover() -> Error {
     failure.with_advice("add new nodes, and remove the lost stores with `nokv store remove`")
 }
 
-/// Checks that none of the `stores` that `survey` has missed may run at an address which only the operator knows.
-async fn check_unrecorded(
+/// Checks that none of the `stores` that `survey` has missed may run at another address, which the operator has named.
+async fn check_unmoved(
     coordinator: &Coordinator,
     stores: &[FencedStore],
     survey: &Survey,
@@ -113,9 +113,10 @@ async fn check_unrecorded(
     if missed.is_empty() {
         return Ok(());
     }
-    let mut unrecorded = BTreeSet::from_iter(coordinator.named_addresses.clone());
-    unrecorded.retain(|address| stores.iter().all(|store| store.address != *address));
-    let named = Survey::take(unrecorded, reassigned, last.cluster_id, coordinator).await?;
+    // Their own addresses are left to `account_for`. That of any other store may have been reused.
+    let mut others = BTreeSet::from_iter(coordinator.named_addresses.clone());
+    others.retain(|address| missed.iter().all(|store| store.address != *address));
+    let (named, _) = Survey::ask(others, reassigned, last.cluster_id, coordinator).await?;
     if let Some((store, found)) = missed.iter().find_map(|it| Some((it, named.running.get(&it.store_id)?))) {
         let (id, address, recorded) = (store.store_id, &found.address, &store.address);
         let why = survey.unreachable.get(recorded).map_or_else(String::new, |why| format!("; at {recorded}: {why}"));
@@ -127,8 +128,11 @@ async fn check_unrecorded(
     }
     let Some((address, why)) = named.unidentified() else { return Ok(()) };
     let missed = stores_text(BTreeSet::from_iter(missed.iter().map(|it| it.store_id)));
-    Err(Error::refused(format!("{missed} may be running at {address}, where a program was not identified ({why})"))
-        .with_advice("if that is a node, check --certs-dir and its log, or stop it; otherwise remove it from --addr"))
+    let text = format!("{missed} may be running at {address}, where a program was not identified ({why})");
+    Err(Error::refused(text).with_advice(format!(
+        "if that is a node, check --certs-dir and its log, or stop it; if it is another program, omit its address or \
+         make a plan with --reassigned {address}"
+    )))
 }
 
 impl Situation {
@@ -152,7 +156,7 @@ impl Situation {
         let mapped = mapped.iter().flat_map(|it| &it.peers).map(|peer| peer.store_id);
         let mentioned = members.chain(mapped).chain(last.surviving_store_ids.iter().copied());
         add_stores(&mut stores, mentioned.filter(|id| !read.removed_store_ids.contains(id)));
-        check_unrecorded(coordinator, &stores, &survey, reassigned, &last).await?;
+        check_unmoved(coordinator, &stores, &survey, reassigned, &last).await?;
         let lost = survey.account_for(&stores, &lost, &last)?;
         let fence = next_fence(&last, &lost, survey.running.keys().copied().collect());
 

@@ -84,18 +84,29 @@ impl Survey {
     /// Asks `addresses`. Nodes of another cluster than `cluster_id` (0 = any) are treated as unreachable. So is
     /// whatever is not identified at the addresses that the operator has named as `reassigned`.
     pub async fn take(
-        mut addresses: BTreeSet<String>,
+        addresses: BTreeSet<String>,
         reassigned: &[String],
         cluster_id: u64,
         coordinator: &Coordinator,
     ) -> Result<Self, Error> {
+        let (survey, refusal) = Self::ask(addresses, reassigned, cluster_id, coordinator).await?;
+        refusal.map_or(Ok(survey), |status| Err(Error::unreached(status)))
+    }
+
+    /// As [`Self::take`], but a node that refuses this client is unidentified. Also returns the first such refusal.
+    pub(super) async fn ask(
+        mut addresses: BTreeSet<String>,
+        reassigned: &[String],
+        cluster_id: u64,
+        coordinator: &Coordinator,
+    ) -> Result<(Self, Option<Status>), Error> {
         addresses.remove("");
         let answers = join_all(addresses.iter().map(|address| inspect(address, &coordinator.link))).await;
         if cluster_id == 0 {
             check_one_cluster(answers.iter().flatten())?;
         }
         let mut survey = Self { running: BTreeMap::new(), unreachable: BTreeMap::new(), occupied: BTreeSet::new() };
-        let mut failed = Vec::new();
+        let (mut failed, mut refusal) = (Vec::new(), None);
         let is_ours =
             |it: &Running| cluster_id == 0 || it.inspection.fence.iter().all(|it| it.cluster_id == cluster_id);
         for (address, answer) in addresses.into_iter().zip(answers) {
@@ -103,13 +114,16 @@ impl Survey {
                 Ok(store) if is_ours(&store) => drop(survey.running.insert(store.inspection.store_id, store)),
                 Ok(_) => drop(survey.unreachable.insert(address, "it belongs to another cluster".to_owned())),
                 Err(status) => {
-                    if !reassigned.contains(&address) {
-                        if PlacementLink::is_refused(&status) {
-                            return Err(Error::unreached(status));
-                        }
-                        failed.push(address.clone());
+                    survey.unreachable.insert(address.clone(), PlacementLink::reason(&status));
+                    if reassigned.contains(&address) {
+                        continue;
                     }
-                    survey.unreachable.insert(address, PlacementLink::reason(&status));
+                    if PlacementLink::is_refused(&status) {
+                        survey.occupied.insert(address);
+                        refusal.get_or_insert(status);
+                    } else {
+                        failed.push(address);
+                    }
                 }
             }
         }
@@ -117,7 +131,7 @@ impl Survey {
             .into_iter()
             .map(|address| async { (coordinator.is_occupied)(address.clone()).await.then_some(address) });
         survey.occupied.extend(join_all(probes).await.into_iter().flatten());
-        Ok(survey)
+        Ok((survey, refusal))
     }
 
     /// Checks that each of `stores` either runs or is `lost`; returns the lost ones. `last` is the last fence.

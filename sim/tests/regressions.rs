@@ -398,3 +398,10 @@ fn a_slow_follower_keeps_few_snapshots() {
 fn a_cluster_in_a_drill_may_rejoin_one_that_was_really_promoted() {
     passes(284005, scenario("operator"), 20);
 }
+
+/// A paused leader finished a prewrite whose repetition its successor had answered, and set a floor above the commit.
+#[test]
+fn a_former_leader_sets_no_commit_floor() {
+    passes(341080, scenario("coprocessor_pauses"), 20);
+    tested("server/src/executor/tests/commit_floors.rs", "a_first_attempt_sets_no_floor_after_its_leadership");
+}

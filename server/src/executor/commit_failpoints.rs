@@ -13,5 +13,7 @@ pub const IGNORE_NEWEST_READS: &str = "commit below a read of the newest version
 pub const IGNORE_EARLIER_LEADERS: &str = "commit below a read of an earlier leader";
 /// A secondary's store does not tell the primary how far it has read.
 pub const KEEP_BOUND_AT_SECONDARY: &str = "keep a secondary's bound from the primary";
+/// A store sets a commit floor although another leader may have answered the repeated prewrite.
+pub const SET_FLOOR_AS_FORMER_LEADER: &str = "set a commit floor as a former leader";
 /// A scan of NoKV's Go client returns the keys before a lock.
 pub const CUT_PAGE_AT_LOCK: &str = "cut a page at a lock";

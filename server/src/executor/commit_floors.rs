@@ -4,6 +4,9 @@
 //! timestamp after the response, so above it. At or below it, a primary is rolled back. A secondary has to follow its
 //! primary; if a copy has passed that timestamp, the copy is invalidated first.
 //!
+//! So a floor must be older than the response to any attempt of the prewrite, also by another leader. It is read first,
+//! and then a view shows that none can have been answered.
+//!
 //! How far the keys were copied is a field of their locks, so every later leader knows it. It is not `min_commit_ts`:
 //! readers push that, and not every client can then commit later. A table in memory adds the reads, and serves counters
 //! and clusters below version 0.4. A new leader lacks the table, so a refused transaction is rolled back first: a
@@ -13,19 +16,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_engine::{Engine, WriteBatch};
+use nokv_engine::{Engine, WriteBatch, failpoint};
 use nokv_percolator::{BatchRollback, Holders, Key, KeyError, Prewrite, Timestamp};
 use nokv_proto::version::Feature;
 use nokv_raftstore::marks::Step;
 use nokv_raftstore::{RegionExt as _, RegionId, RequestContext};
 use parking_lot::Mutex;
 
+use super::commit_failpoints::SET_FLOOR_AS_FORMER_LEADER;
 use super::max_ts_sync::Leadership;
+use super::prewrite_order::PrewriteOrder;
 use super::read_timestamps::ReadTag;
 use super::sequence::encoded;
 use super::{Authorized, ExecuteError, Executor, PrewriteTerms};
 
-/// Floors in each of the two generations. A commit removes its floor, so only aborted transactions fill them.
+/// Floors in each of the two generations. A commit removes its floor, so only abandoned prewrites fill them.
 const GENERATION_MAX: usize = 4_096;
 
 /// Why a transaction was rolled back instead of committed.
@@ -43,14 +48,18 @@ pub(crate) enum CommitRefusal {
 
 /// What a transaction has to commit above.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Floor {
+pub(super) struct Floor {
     primary: Key,
     /// Its primary is refused up to here.
     read: Timestamp,
     /// Copies lack what commits up to here.
     copied: Timestamp,
-    /// A repeated prewrite has been answered, so the client may have its commit timestamp.
-    is_final: bool,
+}
+
+impl Floor {
+    fn highest(&self) -> Timestamp {
+        self.read.max(self.copied)
+    }
 }
 
 /// The floors of the transactions that have locks on this store.
@@ -58,17 +67,20 @@ struct Floor {
 pub(super) struct CommitFloors {
     /// By start timestamp: the newer generation, then the older.
     generations: Mutex<[HashMap<Timestamp, Floor>; 2]>,
+    pub(super) order: PrewriteOrder,
     late_commits: AtomicU64,
     /// The last leadership of each region that has invalidated the copies of its predecessors.
     invalidated: Mutex<HashMap<RegionId, Leadership>>,
 }
 
 impl CommitFloors {
-    fn note(&self, start_ts: Timestamp, mut floor: Floor) {
+    pub(super) fn note(&self, start_ts: Timestamp, mut floor: Floor) {
+        if floor.highest() <= start_ts {
+            return;
+        }
         let [newer, older] = &mut *self.generations.lock();
         if let Some(known) = newer.remove(&start_ts).or_else(|| older.remove(&start_ts)) {
             (floor.read, floor.copied) = (floor.read.max(known.read), floor.copied.max(known.copied));
-            floor.is_final = known.is_final;
         }
         if newer.len() >= GENERATION_MAX {
             *older = std::mem::take(newer);
@@ -76,23 +88,11 @@ impl CommitFloors {
         newer.insert(start_ts, floor);
     }
 
-    fn update(&self, start_ts: Timestamp, change: impl FnOnce(&mut Floor)) {
-        let mut generations = self.generations.lock();
-        if let Some(floor) = generations.iter_mut().find_map(|it| it.get_mut(&start_ts)).filter(|it| !it.is_final) {
-            change(floor);
-        }
-    }
-
-    /// Keeps the first attempt of a prewrite from raising the floor after another attempt has been answered.
-    pub(super) fn settle(&self, start_ts: Timestamp) {
-        self.update(start_ts, |floor| floor.is_final = true);
-    }
-
     /// The floor, if `commit_ts` is not above it. It stays then, for a repeated request and for other keys.
     fn violated_by(&self, start_ts: Timestamp, commit_ts: Timestamp) -> Option<Floor> {
         for generation in &mut *self.generations.lock() {
             match generation.get(&start_ts) {
-                Some(floor) if commit_ts <= floor.read.max(floor.copied) => return Some(floor.clone()),
+                Some(floor) if commit_ts <= floor.highest() => return Some(floor.clone()),
                 Some(_) => drop(generation.remove(&start_ts)),
                 None => {}
             }
@@ -130,6 +130,17 @@ impl<E: Engine> Executor<E> {
         })
     }
 
+    /// How far the keys of `command` have been read and copied by now.
+    fn current_floor(&self, region: RegionId, command: &Prewrite) -> Floor {
+        let copied = self.read_timestamps.copied(region);
+        let read = match command.start_ts.is_counter() {
+            true if self.resolved.has_feed(region) => copied,
+            true => Timestamp::ZERO,
+            false => self.read_timestamps.of(region, encoded(command), ReadTag::default()).at,
+        };
+        Floor { primary: Key::encode(&command.primary), read, copied }
+    }
+
     /// How far earlier leaders may have copied the region; `None` if that is not known yet.
     fn copied_before(&self, leadership: Leadership) -> Option<Timestamp> {
         if leadership.is_first() {
@@ -142,6 +153,13 @@ impl<E: Engine> Executor<E> {
     fn may_be_copied(&self, region: RegionId, commit_ts: Timestamp) -> bool {
         let earlier = Leadership::here(&self.raftstore, region).and_then(|leadership| self.copied_before(leadership));
         earlier.is_none_or(|earlier| commit_ts <= earlier.max(self.read_timestamps.copied(region)))
+    }
+
+    /// True if the lease or a quorum confirms `leadership`. A store that was paused may not know of its successor.
+    async fn still_leads(&self, leadership: Leadership) -> bool {
+        let context = RequestContext { region_id: leadership.region, ..RequestContext::default() };
+        failpoint::is_on(SET_FLOOR_AS_FORMER_LEADER)
+            || self.view(&context, []).await.is_ok_and(|view| Leadership::of(&view) == leadership)
     }
 
     async fn raise_history(&self, context: &RequestContext) -> Result<(), ExecuteError> {
@@ -161,20 +179,18 @@ impl<E: Engine> Executor<E> {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Sets the floor of a transaction, between its new locks and the response. Not for a repeated prewrite, which may
-    /// arrive after the client has allocated its commit timestamp.
-    pub(super) async fn set_commit_floor(&self, context: &RequestContext, command: &Prewrite, terms: &PrewriteTerms) {
-        // Without an oracle, all timestamps are the programs' own business.
+    /// The floor of a prewrite that has no view yet. If that view lacks a lock, the floor counts, whatever becomes of
+    /// this attempt. `None` without an oracle: all timestamps are then the programs' own business.
+    pub(super) async fn floor_on_arrival(
+        &self,
+        region: RegionId,
+        command: &Prewrite,
+        terms: &PrewriteTerms,
+    ) -> Option<Floor> {
         if !self.max_ts_sync.has_oracle() {
-            return;
+            return None;
         }
-        let (region, primary) = (context.region_id, Key::encode(&command.primary));
-        let copied = self.read_timestamps.copied(region);
-        let read = match command.start_ts.is_counter() {
-            true if self.resolved.has_feed(region) => copied,
-            true => Timestamp::ZERO,
-            false => self.read_timestamps.of(region, encoded(command), ReadTag::default()).at,
-        };
+        let mut floor = self.current_floor(region, command);
         // The standby may have passed the commit timestamp on another store. A client that sets `min_commit_ts` is
         // ready to allocate another one, and NoKV's own client, which waits for the standby, knows the rule.
         let may_be_early = self.standby_wait.is_some() && command.min_commit_ts.is_zero() && !terms.learns_bound;
@@ -183,12 +199,20 @@ impl<E: Engine> Authorized<'_, E> {
         } else {
             may_be_early && self.has_standby()
         };
-        let needs_new = has_passed && command.keys().any(|key| *key == primary);
-        if needs_new || read.max(copied) > command.start_ts {
-            self.commit_floors.note(command.start_ts, Floor { primary, read, copied, is_final: false });
-        }
+        let needs_new = has_passed && command.keys().any(|key| *key == floor.primary);
         if needs_new && let Some(now) = Box::pin(self.max_ts_sync.timestamp()).await {
-            self.commit_floors.update(command.start_ts, |floor| floor.read = floor.read.max(now));
+            floor.read = floor.read.max(now);
+        }
+        Some(floor)
+    }
+
+    /// Adds what was read and copied until the locks were applied. No other two-phase attempt succeeds meanwhile: on
+    /// this store by [`PrewriteOrder`], and on no other while `leadership` lasts.
+    pub(super) async fn raise_commit_floor(&self, leadership: Leadership, command: &Prewrite, noted: &Floor) {
+        let (start_ts, floor) = (command.start_ts, self.current_floor(leadership.region, command));
+        let has_risen = floor.read > noted.read.max(start_ts) || floor.copied > noted.copied.max(start_ts);
+        if has_risen && (start_ts.is_counter() || Box::pin(self.still_leads(leadership)).await) {
+            self.commit_floors.note(start_ts, floor);
         }
     }
 
@@ -236,7 +260,7 @@ impl<E: Engine> Authorized<'_, E> {
             let mut holders = self.checked(Holders::load(&view.view, key))?;
             if let Some(lock) = holders.take(start_ts).filter(|_| commit_ts <= holders.copied_ts()) {
                 let (primary, copied) = (Key::encode(&lock.primary), holders.copied_ts());
-                return Ok(Some(Floor { primary, read: copied, copied, is_final: true }));
+                return Ok(Some(Floor { primary, read: copied, copied }));
             }
         }
         Ok(None)
@@ -308,7 +332,7 @@ mod tests {
     use super::*;
 
     fn floor(read: u64, copied: u64) -> Floor {
-        Floor { primary: Key::encode(b"p"), read: Timestamp(read), copied: Timestamp(copied), is_final: false }
+        Floor { primary: Key::encode(b"p"), read: Timestamp(read), copied: Timestamp(copied) }
     }
 
     #[test]
@@ -321,15 +345,6 @@ mod tests {
             commits.map(|(start_ts, commit_ts)| floors.violated_by(Timestamp(start_ts), Timestamp(commit_ts)));
         assert_eq!(violated, [None, Some(floor(20, 7)), Some(floor(20, 7)), None]);
         assert!(floors.generations.lock().iter().all(HashMap::is_empty));
-    }
-
-    #[test]
-    fn a_floor_does_not_rise_after_a_repeated_prewrite() {
-        let (floors, start_ts) = (CommitFloors::default(), Timestamp(1));
-        floors.note(start_ts, floor(5, 0));
-        floors.settle(start_ts);
-        floors.update(start_ts, |floor| floor.read = Timestamp(20));
-        assert_eq!(floors.violated_by(start_ts, Timestamp(10)), None);
     }
 
     #[test]

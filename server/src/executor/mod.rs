@@ -23,7 +23,7 @@
 //! | `confirmation.rs` | commits that wait for a semi-synchronous standby |
 //! | `read_timestamps.rs`, `turns.rs`, `read_bounds.rs` | how far each key has been read |
 //! | `later_commit.rs` | commits above those reads, for callers that bring their commit timestamp |
-//! | `commit_floors.rs` | commit timestamps that are refused, or that invalidate copies |
+//! | `commit_floors.rs`, `prewrite_order.rs` | commit timestamps that are refused, or that invalidate copies |
 //! | `commit_failpoints.rs` | mistakes in that order, for tests |
 //! | `sequence.rs` | the write sequence, from the latches to the reply |
 //! | `pending_writes.rs`, `pending_view.rs` | writes that are not applied yet, and a view that shows them |
@@ -108,6 +108,7 @@ mod own_keys;
 mod pending_view;
 mod pending_writes;
 mod prewrite;
+mod prewrite_order;
 #[doc(hidden)]
 pub mod range_failpoints;
 mod range_latches;

@@ -23,7 +23,9 @@ use nokv_proto::version::Feature;
 use nokv_raftstore::{RegionError, RequestContext};
 use tokio::time::Instant;
 
+use super::commit_floors::Floor;
 use super::max_ts_sync::Leadership;
+use super::prewrite_order::{Place, PrewriteOrder};
 use super::read_timestamps::ReadTag;
 use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
 use super::write::{Plain, refusal_below};
@@ -49,8 +51,12 @@ pub(crate) struct PrewriteTerms {
 struct Locking<'a> {
     plain: Plain<'a, Prewrite>,
     constraints: &'a LockConstraints,
-    /// False if the command was refused, or had taken effect before.
-    has_written: bool,
+    order: &'a PrewriteOrder,
+    /// Taken when the command is decided.
+    place: Option<Place<'a>>,
+    commit_floor: Option<Floor>,
+    /// The leadership under which `commit_floor` was noted, if it was.
+    noted_under: Option<Leadership>,
 }
 
 impl<E: Engine> Steps<E> for Locking<'_> {
@@ -89,7 +95,15 @@ impl<E: Engine> Steps<E> for Locking<'_> {
             return Err(RegionError::TermMoved.into());
         }
         self.plain.undrawn = basis.drawn.is_none().then_some(basis.leadership);
-        self.has_written = !outcome.batch.is_empty();
+        self.place = Some(self.order.enter(command.start_ts, basis.leadership.region));
+        // A repeated prewrite may arrive after the commit timestamp was allocated. A counter is not allocated.
+        let holds_locks = || outcome.reply.errors.is_empty() && !command.only_checks();
+        if let Some(commit_floor) = &self.commit_floor
+            && (!outcome.batch.is_empty() || command.start_ts.is_counter() && holds_locks())
+        {
+            executor.commit_floors.note(command.start_ts, commit_floor.clone());
+            self.noted_under = Some(basis.leadership);
+        }
         Ok(Decision { outcome, in_memory_locks: None, floor, reply_after: None })
     }
 
@@ -207,12 +221,15 @@ impl<E: Engine> Authorized<'_, E> {
                 .run_in_turn(context, Choosing { command, terms, announced: None, bound: None }, may_choose)
                 .await;
         }
-        let mut steps = Locking { plain: Plain::new(&command), constraints: &terms.constraints, has_written: false };
+        let commit_floor = self.floor_on_arrival(context.region_id, &command, terms).await;
+        let (plain, constraints, order) = (Plain::new(&command), &terms.constraints, &self.commit_floors.order);
+        let mut steps = Locking { plain, constraints, order, place: None, commit_floor, noted_under: None };
         let reply = self.run_write(context, &mut steps).await?;
-        if steps.has_written {
-            self.set_commit_floor(context, &command, terms).await;
-        } else if reply.errors.is_empty() {
-            self.commit_floors.settle(command.start_ts);
+        if let Some(place) = steps.place.take().filter(|_| reply.errors.is_empty()) {
+            if let Some((leadership, noted)) = steps.noted_under.zip(steps.commit_floor.as_ref()) {
+                self.raise_commit_floor(leadership, &command, noted).await;
+            }
+            place.until_first().await;
         }
         self.pass_unchecked_records(&command).await?;
         Ok(reply)

@@ -3,6 +3,7 @@
 
 mod activity;
 mod bounds;
+mod commit_floors;
 mod commit_order;
 mod counted;
 mod delete_range;
@@ -87,12 +88,16 @@ impl Rig {
         let executor = Executor::new(raftstore.clone(), options, on_failure);
         let rig = Rig { executor, raftstore, log, failures, running: Some(running) };
         for region in [1, 2] {
-            // There is no lead to wait for but by asking; the first view also takes the lease.
-            while rig.raftstore.view(&context(region)).await.is_err() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
+            rig.until_led(region).await;
         }
         rig
+    }
+
+    /// There is no lead to wait for but by asking; the first view also takes the lease.
+    async fn until_led(&self, region: u64) {
+        while self.raftstore.view(&context(region)).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 
     async fn prewrite(&self, key: &str, start_ts: u64) -> Result<usize, ExecuteError> {

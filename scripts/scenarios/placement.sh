@@ -33,7 +33,7 @@ NODE_COUNT=3 NODE_SPARES=2
 NODE_FLAGS=(--region-min-mib 0 --move-pause 5 --store-down-after 20 --min-free-percent 0 --block-cache-mib 32
   --write-buffer-mib 8)
 if [[ $ONLY == hot-* ]]; then
-  NODE_FLAGS+=(--region-max-mib 256 --hot-flow-kib 64)
+  NODE_FLAGS+=(--region-max-mib 256 --hot-flow-kib 0)
 else
   NODE_FLAGS+=(--region-max-mib 2)
 fi
@@ -189,7 +189,11 @@ hot_steps() {
   local what=$1 deadline=$((SECONDS + CHANGE_SECONDS))
   shift
   until status | table is "$@" 2>/dev/null; do
-    ((SECONDS < deadline)) || { echo "the load was not spread" >&2 && return 1; }
+    if ((SECONDS >= deadline)); then
+      status >"$WORKDIR/status.json"
+      echo "the load was not spread; status.json has each store's load" >&2
+      return 1
+    fi
     hot_step "$what"
   done
 }
@@ -205,13 +209,13 @@ hot() {
     hold_down store-1 store-2 store-3
   fi
   hot_bench --warmup-seconds 0 --seconds 1 >"$WORKDIR/hot.json"
-  # A region counts as hot after three busy heartbeats: until those of the loading are forgotten, nothing is moved, and
-  # nothing is while one region is measured.
-  sleep 20
   table head "$STORES"
   python3 "$NODES_LIB/outage.py" head
   hot_step "one region has all the load"
   alone=$RATE
+  # Placement leaves a store alone that exceeds the average by less than this. So it must be small beside the load of
+  # one store, which on a slow machine is under 100 KiB/s.
+  "$NOKV" cluster set hot-flow-kib 8 "${FIND[@]}" 9>&-
   hot_steps "it is split and spread over three" "$@"
   until_is whole
   hot_rate "spread over three"

@@ -399,6 +399,7 @@ fn the_source_of_a_merge_is_not_released_while_an_active_follower_needs_it() {
     assert_eq!(Vec::from_iter(outcome.recovered.iter().map(|it| (it.region.id, it.store))), [(1, 1)]);
 }
 
+/// The step of an interrupted run arrives after the next run has created a region for the same keys.
 #[test]
 fn a_late_step_creates_no_second_region_after_a_store_has_joined() {
     let regions = |ignores_claims| {

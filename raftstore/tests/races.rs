@@ -53,6 +53,8 @@ fn deliver(cluster: &mut Cluster, from: u64, to: u64, message: Message) {
     }));
 }
 
+/// The response to an old pre-vote may carry a later term. A follower that forgot its leader could vote for another
+/// candidate while the leader's lease is valid.
 #[test]
 fn a_late_rejection_of_a_pre_vote_does_not_make_a_follower_forget_its_leader() {
     let mut cluster = cluster();
@@ -127,6 +129,7 @@ fn run_stalling(
     Ok(())
 }
 
+/// The new leader searches its log for membership changes, and that log begins after the snapshot.
 #[test]
 fn a_peer_is_elected_while_it_applies_a_snapshot() {
     let mut cluster = cluster();
@@ -298,6 +301,7 @@ fn a_split_that_the_log_does_not_call_committed_is_seen() {
 }
 
 /// The new region may have acknowledged entries on this store, and only the split gives it its data.
+/// After a crash that lost the split, the parent may already be merged into that region on other stores.
 #[test]
 fn a_removed_parent_applies_its_split_before_it_goes() {
     let mut cluster = cluster();

@@ -92,6 +92,7 @@ fn deferred_snapshots_arrive_once_the_disk_is_accepted() {
     assert_eq!(arrivals(&mut cluster, 5_000), [1]);
 }
 
+/// A follower that applies slowly may be sent the same snapshot with every heartbeat.
 #[test]
 fn snapshots_do_not_pile_up_behind_a_stalled_apply_loop() {
     let mut cluster = Cluster::new(3, &[], Config { log_entries_slack: 2, log_entries_max: 5, ..Config::default() });

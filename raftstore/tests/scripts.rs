@@ -531,7 +531,7 @@ fn whoever_dies_in_the_night_every_region_has_a_leader_again() {
     assert!(hibernated > 0, "nobody ever hibernated");
 }
 
-/// Logs may be on a drive of their own, which a crash leaves further than the data. Found by the simulator (seed 380).
+/// Logs may be on a drive of their own, which a crash leaves further than the data.
 #[test]
 fn a_log_that_a_crash_left_without_its_data_is_nobodys() {
     let mut cluster = Cluster::new(3, &[], Config::default());

@@ -49,6 +49,7 @@
 //! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
 //! | [`isolation`] | scenarios with serializable transactions |
 //! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
+//! | [`coverage`], [`search`] | marks of rare situations; the search for a seed, from the last successful seed |
 //! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
 //! | [`replica_checks`] | scenarios with the consistency check: no false alarm, and a changed byte is found |
 //! | [`settings`] | scenarios in which settings change: they are kept, recorded as events, and obeyed |
@@ -72,6 +73,7 @@ pub mod backups;
 pub mod checkers;
 pub mod cli;
 pub mod coprocessor;
+pub mod coverage;
 pub mod faults;
 pub mod gateways;
 pub mod hot_keys;
@@ -87,6 +89,7 @@ pub mod replica_checks;
 pub mod restores;
 pub mod run;
 pub mod scenario;
+pub mod search;
 pub mod settings;
 pub mod sites;
 mod status;

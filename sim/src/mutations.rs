@@ -228,7 +228,7 @@ pub fn print_table(only: Option<&str>, seconds: u64) -> ExitCode {
     if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs seeds with the mistake until one of them fails; returns their number, and the broken rule.
+/// Searches for a seed that fails with the planted bug. Returns that seed plus one, and the violated rule.
 #[cfg(feature = "failpoints")]
 pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
     use crate::run::{RunOptions, run};
@@ -236,7 +236,8 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
     use crate::trace::Sink;
 
     failpoint::set(Some(mutation.name));
-    let found = (0..mutation.within_seeds).find_map(|seed| {
+    let name = format!("{} ({}, {seconds} s)", mutation.name, mutation.place);
+    let found = crate::search::search(&name, 0..mutation.within_seeds, |seed| {
         let scenario = match mutation.place {
             "server: placement" => Scenario::of(&WITH_PLACEMENT, seed),
             "placement: members" => Scenario::of(&crate::zones::scenarios(), seed),
@@ -263,8 +264,8 @@ pub fn find(mutation: &Mutation, seconds: u64) -> Option<(u64, String)> {
         let report = run(&RunOptions { seed, scenario, seconds, sink: Sink::Hash });
         let violation = report.violation?;
         let text: String = violation.lines().next().unwrap_or_default().chars().take(110).collect();
-        Some((seed + 1, format!("{}: {text}", report.scenario)))
+        Some(format!("{}: {text}", report.scenario))
     });
     failpoint::set(None);
-    found
+    found.map(|(seed, rule)| (seed + 1, rule))
 }

@@ -423,6 +423,8 @@ mod tests {
 
     use super::*;
 
+    /// A delayed request may leave a lock after the final reads. The next reader resolves the lock, so it is no
+    /// violation.
     #[tokio::test(start_paused = true)]
     async fn a_lock_that_comes_after_the_last_read_is_read_again() {
         let reads = Cell::new(0);

@@ -6,6 +6,7 @@ use std::ops::Range;
 use nokv_sim::isolation::{PHANTOMS, SERIALIZABLE, WRITE_SKEW};
 use nokv_sim::run::{Report, RunOptions, run};
 use nokv_sim::scenario::Scenario;
+use nokv_sim::search::search;
 use nokv_sim::trace::Sink;
 
 #[cfg(feature = "failpoints")]
@@ -14,15 +15,13 @@ use crate::parts::{Part, in_parts};
 /// Virtual seconds under faults.
 const SECONDS: u64 = 3;
 
-fn reports(scenarios: &[Scenario], seeds: Range<u64>) -> impl Iterator<Item = Report> {
-    seeds.map(|seed| {
-        run(&RunOptions { seed, scenario: Scenario::of(scenarios, seed), seconds: SECONDS, sink: Sink::Hash })
-    })
+fn report(scenarios: &[Scenario], seed: u64) -> Report {
+    run(&RunOptions { seed, scenario: Scenario::of(scenarios, seed), seconds: SECONDS, sink: Sink::Hash })
 }
 
 fn assert_serializable(seeds: Range<u64>) {
     let (mut operations, mut failed) = (0, 0);
-    for report in reports(&SERIALIZABLE, seeds) {
+    for report in seeds.map(|seed| report(&SERIALIZABLE, seed)) {
         assert_eq!(report.violation, None, "{report}");
         operations += report.operations[0];
         failed += report.operations[1];
@@ -32,10 +31,11 @@ fn assert_serializable(seeds: Range<u64>) {
 
 /// Checks that one of the first `seeds` finds one of these anomalies.
 #[track_caller]
-fn assert_found(scenarios: &[Scenario], seeds: u64, anomalies: &[&str]) {
+fn assert_found(bug: &str, scenarios: &[Scenario], seeds: u64, anomalies: &[&str]) {
     let has_anomaly = |text: &String| anomalies.iter().any(|anomaly| text.contains(&format!("{anomaly}: ")));
-    let found = reports(scenarios, 0..seeds).find(|report| report.violation.as_ref().is_some_and(has_anomaly));
-    assert!(found.inspect(|report| println!("{report}")).is_some(), "no {anomalies:?} in {seeds} seeds");
+    let attempt = |seed| report(scenarios, seed).violation.filter(has_anomaly);
+    let found = search(&format!("{bug} (isolation)"), 0..seeds, attempt);
+    assert!(found.is_some(), "{bug}: no {anomalies:?} in {seeds} seeds");
 }
 
 #[test]
@@ -51,17 +51,20 @@ fn serializable_transactions_have_no_anomaly_in_ten_thousand_seeds() {
 
 #[test]
 fn snapshot_isolation_has_write_skew_and_phantoms() {
-    assert_found(&[WRITE_SKEW], 10, &["WriteSkew"]);
-    assert_found(&[PHANTOMS], 10, &["Phantom"]);
+    assert_found("write skew", &[WRITE_SKEW], 10, &["WriteSkew"]);
+    assert_found("phantoms", &[PHANTOMS], 10, &["Phantom"]);
 }
 
 #[cfg(feature = "failpoints")]
 #[test]
 fn a_planted_bug_in_scans_over_own_deletions_is_found() {
-    nokv_engine::failpoint::set(Some(nokv_engine::failpoint::GAP_OVER_LIVE_ROWS));
-    let found = reports(&SERIALIZABLE, 0..10).find(|report| report.violation.is_some());
-    nokv_engine::failpoint::set(None);
-    assert!(found.inspect(|report| println!("{report}")).is_some(), "not found in 10 seeds");
+    use nokv_engine::failpoint::{self, GAP_OVER_LIVE_ROWS};
+
+    failpoint::set(Some(GAP_OVER_LIVE_ROWS));
+    let attempt = |seed| report(&SERIALIZABLE, seed).violation;
+    let found = search(&format!("{GAP_OVER_LIVE_ROWS} (isolation)"), 0..10, attempt);
+    failpoint::set(None);
+    assert!(found.is_some(), "not found in 10 seeds");
 }
 
 #[cfg(feature = "failpoints")]
@@ -73,9 +76,8 @@ fn planted_bugs_in_validation_are_found(part: Part) {
     use nokv_engine::failpoint::{self, READS_KEEP_MAX_TS};
 
     for bug in part.of([SKIP_RANGE_VALIDATION, VALIDATE_WITHOUT_TIMESTAMP, READS_KEEP_MAX_TS, VALIDATE_ONCE]) {
-        println!("{bug}");
         failpoint::set(Some(bug));
-        assert_found(&SERIALIZABLE, 50, &["Phantom", "WriteSkew", "StaleRead"]);
+        assert_found(bug, &SERIALIZABLE, 50, &["Phantom", "WriteSkew", "StaleRead"]);
     }
     failpoint::set(None);
 }

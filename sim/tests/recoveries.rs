@@ -36,46 +36,34 @@ fn regions_are_recovered_with_all_that_their_survivors_held() {
     assert!(!counts.contains(&0), "the seeds miss a kind of case: {counts:?}");
 }
 
-/// The survivor is lost after a recovery in which a crash has interrupted a rewrite.
-#[test]
-fn a_second_recovery_has_a_higher_term_than_one_that_was_interrupted() {
-    assert!(run_all(1681..1682).interruptions > 0);
-}
-
-/// `placement/tests/recovery.rs` has the case that nobody has heard of the first recovery.
-#[test]
-fn the_regions_of_a_survivor_that_is_lost_at_once_are_recovered_again() {
-    assert!(run_all(2719..2720).recovered > 4);
+/// Runs the scenario with placement until it hits `mark`.
+#[cfg(feature = "failpoints")]
+#[track_caller]
+fn reaches(mark: &'static str) {
+    let count = scenarios().len() as u64;
+    let index = scenarios().iter().position(|it| it.placement).unwrap() as u64;
+    crate::regressions::assert_hit(mark, |turn| run(turn * count + index, &mut Seen::default()).unwrap());
 }
 
 /// The lost store had led placement, and its member is removed during the recovery.
+#[cfg(feature = "failpoints")]
 #[test]
 fn a_recovery_finds_the_leader_of_placement_after_the_former_one_has_left() {
-    assert!(run_all(42671..42672).recovered > 0);
-}
-
-/// One region takes all writes, so its followers are level with the leader only for a part of each tick.
-#[test]
-fn replicas_are_found_equal_under_steady_writes() {
-    assert!(run_all(62187..62188).created > 0);
-}
-
-/// The step of an interrupted run arrives after the next run has created a region for the same keys.
-#[test]
-fn a_late_step_creates_no_second_region() {
-    assert!(run_all(81269..81270).created > 0);
+    reaches(nokv_server::placement::coverage::FORMER_LEADER_IS_ASKED);
 }
 
 /// A store is lost before it has registered, and no survivor has it as a member.
+#[cfg(feature = "failpoints")]
 #[test]
 fn a_recovery_ends_without_a_lost_store_that_nobody_knows() {
-    assert!(run_all(262_063..262_064).writes[0] > 0);
+    reaches(nokv_sim::coverage::LOST_STORE_IS_UNKNOWN);
 }
 
 /// A survivor has not registered yet, and only placement's map shows that it has a replica.
+#[cfg(feature = "failpoints")]
 #[test]
 fn a_recovery_waits_for_a_survivor_that_has_not_registered() {
-    assert_eq!(run_all(322_031..322_032).created, 0);
+    reaches(nokv_sim::coverage::SURVIVOR_IS_UNREGISTERED);
 }
 
 #[test]
@@ -102,10 +90,11 @@ fn planted_bugs_are_found(part: Part) {
     for (bug, rule) in part.of(bugs) {
         failpoint::set(Some(bug));
         // Two replicas of a region survive most often where it has five.
-        let mut seeds = (0..600).filter(|seed| Scenario::of(&scenarios(), *seed).replicas == 5);
-        let found = seeds.find_map(|seed| run(seed, &mut Seen::default()).err().filter(|it| it.contains(rule)));
+        let seeds = (0..600).filter(|seed| Scenario::of(&scenarios(), *seed).replicas == 5);
+        let attempt = |seed| run(seed, &mut Seen::default()).err().filter(|it| it.contains(rule));
+        let found = nokv_sim::search::search(&format!("{bug} (recoveries)"), seeds, attempt);
         failpoint::set(None);
-        println!("{bug}: {:.150}", found.unwrap_or_else(|| panic!("not found: {bug}")));
+        println!("{bug}: {:.150}", found.unwrap_or_else(|| panic!("not found: {bug}")).1);
     }
 }
 

@@ -36,7 +36,7 @@ fn planted_bugs_are_found(part: Part) {
 
     for bug in part.of([SPLIT_WITHOUT_MARKS, SNAPSHOT_WITHOUT_MARKS, RESTORE_WITHOUT_FENCE]) {
         failpoint::set(Some(bug));
-        let found = (0..40).find_map(|seed| Some((seed, run(seed).err()?)));
+        let found = nokv_sim::search::search(&format!("{bug} (restores)"), 0..40, |seed| run(seed).err());
         failpoint::set(None);
         let (seed, violation) = found.unwrap_or_else(|| panic!("not found: {bug}"));
         println!("{bug}: seed {seed}: {violation:.150}");

@@ -309,6 +309,8 @@ mod tests {
         assert_eq!(ids(&cache), [1, 3]);
     }
 
+    /// A region was merged into another that no longer holds its keys. A client that kept the cached region would retry
+    /// it forever.
     #[test]
     fn what_a_store_has_no_more_is_forgotten_even_if_it_says_nothing_of_its_keys() {
         let mut cache = RegionCache::default();

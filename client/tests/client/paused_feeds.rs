@@ -108,6 +108,7 @@ async fn events_of(changes: &mut Changes) -> Vec<(&'static str, u64)> {
     seen
 }
 
+/// A restore may remove a deletion while the reader is disconnected. The feed must report the restore first.
 #[tokio::test(start_paused = true)]
 async fn no_timestamp_is_resolved_between_removed_changes_and_the_event_that_reports_them() {
     for kind in [Kind::Invalidated, Kind::RangeDeleted] {

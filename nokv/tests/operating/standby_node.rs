@@ -87,6 +87,8 @@ fn check_read_only(node: &Node) {
     assert!(redis.ask("SET a new").starts_with("-READONLY "));
 }
 
+/// A standby may restart from disks that precede its role, while its replicator still retries a step that closes
+/// regions.
 #[tokio::test]
 async fn a_mark_that_the_record_does_not_call_for_is_fenced() {
     let dir = TempDir::new().unwrap();

@@ -61,6 +61,7 @@ async fn a_feed_outlives_a_restart_and_is_told_of_an_old_disk_and_a_salvage() {
     assert!(does(&cluster.command("cluster events")).contains("began: the cluster was salvaged"));
 }
 
+/// A replicator whose feed kept the regions of the lost split would never catch up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_feed_finds_its_regions_after_an_old_disk_has_undone_a_split() {
     let mut cluster = Cluster::start(&[]);

@@ -204,6 +204,7 @@ mod tests {
         }
     }
 
+    /// Joining would hide raft-rs's malformed append, and the follower would acknowledge entries that it lacks.
     #[test]
     fn a_broken_append_is_dropped_and_not_joined() {
         let (engine, logger) = (MemoryEngine::new(), slog::Logger::root(slog::Discard, slog::o!()));

@@ -18,11 +18,14 @@
 //! | `problems/` | what is wrong with the cluster |
 //! | `metrics.rs` | timestamps, and the cluster in numbers |
 //! | `error.rs` | why placement did not answer |
+//! | `coverage.rs` | marks for the simulator |
 //!
 //! Invariants: nothing is decided but under the term in which the state was read; nothing is answered before it is
 //! applied, but for heartbeats, whose answers only use ids that are applied, and which replication checks; a timestamp
 //! is answered only after this node was found to lead later than it was taken.
 
+#[doc(hidden)]
+pub mod coverage;
 mod error;
 mod grpc;
 mod host;

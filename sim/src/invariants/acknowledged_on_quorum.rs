@@ -139,12 +139,16 @@ mod tests {
         [6, 7, 8].map(|index| gone_with(&world, slot, REGION, index, &encoded))
     }
 
+    /// A member may help to commit the entry after its own removal, and then be destroyed. A leader that has not
+    /// applied the removal still counts that member.
     #[tokio::test(start_paused = true)]
     async fn a_replica_that_applied_its_removal_counts_for_what_it_held() {
         assert_eq!(counts_after(|_, _, _, _| {}), [true, false, false]);
         assert_eq!(counts_after(|logs, slot, change, _| logs.note(slot, REGION, change)), [true, true, false]);
     }
 
+    /// A member may be destroyed before it applies its removal, while the membership that its leader has applied still
+    /// includes that member.
     #[tokio::test(start_paused = true)]
     async fn a_replica_that_was_notified_of_its_removal_counts_for_what_it_held() {
         assert_eq!(counts_after(|logs, slot, _, removal| logs.note_removals(slot, removal)), [true, true, false]);

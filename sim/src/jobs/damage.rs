@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use nokv_client::ScanRange;
 use nokv_placement::state::Command;
 use nokv_proto::nokvpb::BackupSchedule;
 use tokio::time::{sleep, timeout};
 
 use super::{Story, eventually};
+use crate::coverage::{RESTORED_PREFIX_IS_EMPTY, hit, is_arranged};
 use crate::faults::begins;
 use crate::random::Random;
 use crate::status::{LASTING, ask, problems};
@@ -49,6 +51,18 @@ const ALL: [Damage; 13] = [
 ];
 
 impl Story {
+    /// A restore of no keys is rejected, and the random writes may have deleted all keys of the prefix.
+    async fn fill_restored_prefix(&self) -> Result<(), String> {
+        let Self { client, .. } = self;
+        for key in (0..10).map(|number| format!("h/{number}")).filter(|_| is_arranged(RESTORED_PREFIX_IS_EMPTY)) {
+            eventually("a key is deleted", async || client.delete(key.clone()).await).await?;
+        }
+        if eventually("keys are read", async || client.scan(ScanRange::prefix("h/"), 1).await).await?.is_empty() {
+            hit(RESTORED_PREFIX_IS_EMPTY);
+        }
+        eventually("a key is written", async || client.put("h/0", "0:").await).await.map(drop)
+    }
+
     pub(super) async fn suffer(&self, seed: u64, random: &mut Random) -> Result<(), String> {
         use Damage::{
             DamagedBackupFiles, DamagedLogFiles, EmptiedLocation, LostBackupFiles, LostLogFiles, PausedRestoreBesideLog,
@@ -68,8 +82,7 @@ impl Story {
             eventually("the log starts", async || operator.start_log(2_000).await).await?;
         }
         if matches!(damage, Damage::PausedRestore | PausedRestoreBesideLog) {
-            // A restore of no keys is refused, and the random writes may have deleted them all.
-            eventually("a key is written", async || self.client.put("h/0", "0:").await).await?;
+            self.fill_restored_prefix().await?;
         }
         let backup = operator.complete_backup().await?;
         self.write(random).await;

@@ -33,6 +33,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::operator::{Operator, eventually, last_of};
 use self::rules::Rules;
 pub(crate) use self::rules::judge_restore;
+use crate::coverage::{JOB_BEGINS_WITHOUT_CALLER, hit};
 use crate::faults::Faults;
 use crate::gateways::clear_locks;
 use crate::random::Random;
@@ -127,8 +128,7 @@ impl Story {
             faults.end(world);
             world.backup_target().set_down(false);
             world.backup_target().fail_next(0);
-            // A command that was given up may still be checking the location, and then start its job.
-            sleep(Duration::from_secs(5)).await;
+            self.await_late_jobs().await;
         }
         self.settle(random).boxed_local().await?;
         // After a restore, the next automatic backup may be minutes away.
@@ -138,6 +138,16 @@ impl Story {
         }
         self.status.expect_clear().await?;
         self.end(options.scenario == SLOW).boxed_local().await
+    }
+
+    /// A request whose caller has timed out may still be checking the location, and then create its job.
+    async fn await_late_jobs(&self) {
+        let newest = records(&self.world).map(|state| state.jobs().map(|job| job.id).max());
+        sleep(Duration::from_secs(5)).await;
+        let backups = self.operator.unfinished(Kind::Backup);
+        if newest.is_some_and(|newest| backups.iter().any(|job| Some(job.id) > newest && !job.is_active())) {
+            hit(JOB_BEGINS_WITHOUT_CALLER);
+        }
     }
 
     /// One transaction. Whatever its outcome is, the model learns it from the replicas.

@@ -15,6 +15,7 @@ use super::disasters::OldDisks;
 use super::model::Tenant;
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
+use crate::coverage::{LOST_STORE_IS_MEMBER, hit};
 use crate::jobs::eventually;
 use crate::world::DiskCopy;
 
@@ -40,6 +41,9 @@ impl Story {
         }
         let stores = Vec::from_iter(self.addr().world.slots().iter().map(|slot| slot.store));
         let absent = self.absent_stores(&stores).await?;
+        if stores.len() == 1 && !absent.is_empty() {
+            hit(LOST_STORE_IS_MEMBER);
+        }
         let is_alone = stores.len() + absent.len() == 1;
         let is_following = (record.role(), record.phase()) == (Role::Standby, Phase::Streaming);
         let stays_closed = (record.fenced || is_following) && self.has_closed_regions();

@@ -2,6 +2,7 @@
 //! Their flags, writes and interruptions are as random as those of any step.
 
 use super::{Fallible, STEPS, Step, Story, Theme};
+use crate::coverage::{BACKUP_EXPIRES_WHILE_IDLE, DRILL_REJOINS_PROMOTED, LOST_STORE_IS_MEMBER, is_arranged};
 
 /// The name of a step, and the cluster of the pair that it has as `--addr`.
 #[derive(Clone, Copy)]
@@ -37,6 +38,24 @@ const PLOTS: [&[Cue]; 11] = [
     &[Cue::First("nokv backup schedule"), REST, WRITE, REST, Cue::First("damage a backup file")],
 ];
 
+/// The plots that lead to a coverage mark. While the mark is arranged, a run has no other steps.
+const ARRANGED: [(&str, &[Cue]); 3] = [
+    (BACKUP_EXPIRES_WHILE_IDLE, &[Cue::First("nokv backup schedule"), REST, REST]),
+    (LOST_STORE_IS_MEMBER, &[Cue::First("nokv recover"), STORES, STORES]),
+    (
+        DRILL_REJOINS_PROMOTED,
+        &[
+            START,
+            PEERS_DISKS,
+            Cue::Second("nokv replication switchover"),
+            PEERS_DISKS,
+            Cue::First("nokv replication promote"),
+            Cue::Second("nokv replication promote --drill"),
+            Cue::First("nokv replication rejoin"),
+        ],
+    ),
+];
+
 impl Cue {
     fn step(self) -> Step {
         let (Cue::First(name) | Cue::Second(name)) = self;
@@ -49,7 +68,9 @@ impl Story {
     pub(super) async fn draw_plot(&mut self, themes: &[Theme]) -> Fallible {
         let fits = |plot: &&[Cue]| plot.iter().all(|cue| themes.contains(&cue.step().theme));
         let plots = Vec::from_iter(PLOTS.into_iter().filter(fits));
-        let Some(&plot) = self.random.pick(&plots).filter(|_| self.random.chance(50)) else { return Ok(()) };
+        let drawn = self.random.pick(&plots).copied().filter(|_| self.random.chance(50));
+        let arranged = ARRANGED.into_iter().find_map(|(mark, plot)| is_arranged(mark).then_some(plot));
+        let Some(plot) = arranged.or(drawn) else { return Ok(()) };
         self.choose(&Vec::from_iter(plot.first().map(|cue| cue.step()))).await?;
         for &cue in plot {
             let at = if matches!(cue, Cue::First(_)) { self.at } else { (self.at.1, self.at.0) };

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::model::{Pairs, Tenant, merges};
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
+use crate::coverage::{BACKUP_EXPIRES_WHILE_IDLE, hit, is_arranged};
 
 /// `--keep` of every schedule, in seconds.
 pub(super) const KEEP_S: u64 = 5;
@@ -114,6 +115,9 @@ impl Story {
 
     async fn audit_location(&self, location: &mut Location) -> Fallible {
         let (storage, url) = (location.storage(), location.url);
+        if is_arranged(BACKUP_EXPIRES_WHILE_IDLE) {
+            sleep(Duration::from_secs(KEEP_S)).await;
+        }
         let entries = storage.backups().await?;
         let mut listed = BTreeSet::new();
         for entry in &entries {
@@ -145,6 +149,7 @@ impl Story {
         let gone = Vec::from_iter(location.backups.iter().filter(|(id, it)| !listed.contains(id) || !is_whole(it)));
         let too_early = || gone.iter().find(|(id, it)| !location.may_expire(**id, it, self.clock()));
         if too_early().is_some() {
+            hit(BACKUP_EXPIRES_WHILE_IDLE);
             // Retention reads its clock without a client, so the last known timestamp may be seconds old.
             for cluster in &self.clusters {
                 let _ = cluster.client.timestamp().await;

@@ -14,6 +14,7 @@ use super::cluster::Cluster;
 use super::model::Tenant;
 use super::tenants::Write;
 use super::{Fallible, Story, histories};
+use crate::coverage::{DRILL_REJOINS_PROMOTED, hit};
 use crate::run::within;
 
 /// A command with its flags.
@@ -150,6 +151,9 @@ impl Story {
             .into_iter()
             .find(|(it, ..)| it.forced && it.role() == Role::None)
             .and_then(|(it, winner, loser)| (!self.drills.contains(&(winner, it.link_id))).then_some(loser));
+        if loser.is_some_and(|loser| self.drills.contains(&(loser, first.link_id))) && first.link_id == second.link_id {
+            hit(DRILL_REJOINS_PROMOTED);
+        }
         if self.order(Order::Rejoin, loser).await?.is_ok() {
             self.replicate();
         }

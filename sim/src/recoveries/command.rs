@@ -15,7 +15,10 @@ use nokv_server::maintenance::{Calls, Coordinator, Error, Situation};
 use tokio::time::sleep;
 
 use super::cluster::SimCluster;
+use crate::coverage::{LOST_STORE_IS_UNKNOWN, SURVIVOR_IS_UNREGISTERED, hit};
 use crate::random::Random;
+use crate::status::records;
+use crate::world::{Node, World};
 
 /// Runs the commands until the recovery is complete.
 pub(super) async fn recover(
@@ -33,6 +36,9 @@ pub(super) async fn recover(
     };
     let mut lost = lost.to_vec();
     loop {
+        if has_unknown_survivor(&sim.world) {
+            hit(SURVIVOR_IS_UNREGISTERED);
+        }
         let is_fenced = Cell::new(false);
         let attempt = async {
             let planned = Situation::find(&coordinator, &lost, &[]).await?;
@@ -53,12 +59,25 @@ pub(super) async fn recover(
             Ok(outcome) => return Ok(outcome),
             Err(error) => {
                 sim.world.note(format_args!("the recovery is interrupted: {error}"));
-                lost.retain(|store| !is_rightly_unknown(sim, *store, &error));
+                lost.extract_if(.., |store| is_rightly_unknown(sim, *store, &error))
+                    .for_each(|_| hit(LOST_STORE_IS_UNKNOWN));
             }
         }
         sim.count(|seen| seen.interruptions += 1);
         sleep(random.millis(10, 1_000)).await;
     }
+}
+
+/// True if only placement's map shows that a running store has replicas. The recovery must wait for that store.
+fn has_unknown_survivor(world: &World) -> bool {
+    let (Some(state), nodes) = (records(world), world.nodes()) else { return false };
+    let is_member = |node: &Node, store: u64| {
+        node.handle.regions().iter().any(|it| it.state.region.peers.iter().any(|peer| peer.store_id == store))
+    };
+    nodes
+        .iter()
+        .filter(|node| state.store(node.store).is_none())
+        .any(|unknown| nodes.iter().all(|node| is_member(node, unknown.store.0) == (node.store == unknown.store)))
 }
 
 /// A simulated store has its replicas before it registers. If it is lost by then and no survivor has it as a member,

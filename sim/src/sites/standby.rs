@@ -19,6 +19,7 @@ use super::traffic::{Role, Traffic};
 use super::{Side, Sites, restore};
 use crate::checkers::Moment;
 use crate::checkers::replicated::{Promotion, same_pairs};
+use crate::coverage::{INITIAL_COPY_OUTLASTS_HOLD, LATER_COPY_OUTLASTS_HOLD, hit, is_arranged};
 use crate::jobs::judge_restore;
 use crate::random::Random;
 use crate::status::{LASTING, StatusWatch};
@@ -28,6 +29,8 @@ use crate::workloads::ledgers::{ACCOUNTS, OPENING};
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long the operator waits for a copy under a short hold.
 const COPY_PATIENCE: Duration = Duration::from_secs(50);
+/// A delay between the sites at which a copy takes longer than a short hold.
+const SLOW_LINK: Duration = Duration::from_millis(400);
 
 /// What happens once the standby follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,14 +134,15 @@ impl Story {
     /// Starts the traffic and the replication, and waits for the initial copy.
     async fn start(&mut self) -> Result<(), String> {
         self.traffic.begin(Side::East, &mut self.clients, &mut self.random);
+        let must_outlast = is_arranged(INITIAL_COPY_OUTLASTS_HOLD) || is_arranged(LATER_COPY_OUTLASTS_HOLD);
         for side in Side::BOTH {
-            if self.random.chance(600) {
+            if self.random.chance(600) || must_outlast {
                 self.services.spawn(self.sites.clone().collect_garbage(side, self.random.fork()));
             }
         }
         self.pause(600).await;
         // Garbage collection may pass the standby, which is then copied again.
-        let hold_max = self.random.chance(200).then(|| self.random.millis(100, 2_000));
+        let hold_max = (self.random.chance(200) || must_outlast).then(|| self.random.millis(100, 2_000));
         self.has_short_hold = hold_max.is_some();
         self.start_with(hold_max).await?;
         self.traffic.close(Side::West);
@@ -147,14 +151,35 @@ impl Story {
         for number in 1..=self.random.between(1, 2) {
             self.services.spawn(replicate(self.sites.clone(), number, self.random.fork()));
         }
-        // A copy that takes longer than the hold begins again and again.
         if self.has_short_hold {
-            match timeout(COPY_PATIENCE, self.readable()).await {
-                Ok(readable) => return readable.map(drop),
-                Err(_) => self.lengthen_hold().await?,
-            }
+            return self.outlast_hold(INITIAL_COPY_OUTLASTS_HOLD, async |it| it.readable().await.map(drop)).await;
         }
         self.readable().await.map(drop)
+    }
+
+    /// Runs `work`, which waits for a copy. A copy that takes longer than the hold restarts forever, so the operator
+    /// then lengthens the hold and repeats `work`.
+    async fn outlast_hold(
+        &mut self,
+        mark: &'static str,
+        work: impl AsyncFn(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let sites = self.sites.clone();
+        let set_delay = |delay| sites.worlds().for_each(|world| world.distance.lock().delay = delay);
+        let usual = sites.world(Side::East).distance.lock().delay;
+        if is_arranged(mark) {
+            set_delay(SLOW_LINK);
+            sleep(Duration::from_secs(5)).await;
+        }
+        if let Ok(ended) = timeout(COPY_PATIENCE, work(self)).await {
+            ended?;
+        } else {
+            hit(mark);
+            self.lengthen_hold().await?;
+            work(self).await?;
+        }
+        set_delay(usual);
+        Ok(())
     }
 
     async fn lengthen_hold(&mut self) -> Result<(), String> {
@@ -206,13 +231,10 @@ impl Story {
         let mode = Mode::SemiSynchronous { timeout: self.random.millis(100, 1_000) };
         let set_mode = |primary: Site, _| async move { primary.set_mode(mode).await };
         // It waits for the standby, which a later copy under a short hold keeps behind too.
-        let patience = if self.has_short_hold { COPY_PATIENCE } else { Duration::MAX };
-        match timeout(patience, self.command("mode", set_mode)).await {
-            Ok(ended) => ended?,
-            Err(_) => {
-                self.lengthen_hold().await?;
-                self.command("mode", set_mode).await?;
-            }
+        if self.has_short_hold {
+            self.outlast_hold(LATER_COPY_OUTLASTS_HOLD, async |it| it.command("mode", set_mode).await).await?;
+        } else {
+            self.command("mode", set_mode).await?;
         }
         if self.random.chance(150) { self.switch_over().await } else { Ok(()) }
     }

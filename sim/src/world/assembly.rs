@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nokv_backup::{Locations, MemoryTarget, Target};
 use nokv_client::{Client, Options, PlacementLink};
@@ -34,6 +35,7 @@ use tokio::sync::watch;
 
 use super::link::{PLACEMENT_CLIENTS, STORE_CLIENTS};
 use super::{ClientLink, NodesDirectory, OracleLink, Slot, StoreLink, World, merge_of};
+use crate::coverage::{LOST_STORE_IS_UNKNOWN, SURVIVOR_IS_UNREGISTERED, is_arranged};
 use crate::random::Random;
 use crate::zones::ZONE_LABEL;
 
@@ -122,9 +124,21 @@ pub(super) fn assemble(
             gc: GcOptions { poll: pace, revisit: pace * 4, busy_percent: 100, records_max, batch_bytes_max },
             resolved_ts_interval: pace,
         };
-        assembly.store_tasks(half).tasks
+        assembly.store_tasks(half).tasks.into_iter().map(|task| delay_registration(world, store, task)).collect()
     };
     Ok(Assembled { assembly, tasks, link, placement, checker: is_watched.then_some(checker) })
+}
+
+/// While a mark of unregistered stores is arranged, half of the stores send their first heartbeat late.
+fn delay_registration(world: &World, store: StoreId, task: Task) -> Task {
+    let is_late = (is_arranged(LOST_STORE_IS_UNKNOWN) || is_arranged(SURVIVOR_IS_UNREGISTERED))
+        && task.name == "heartbeats"
+        && Random::new(world.options.seed ^ store.0, "registration").chance(500);
+    if !is_late {
+        return task;
+    }
+    let wait = tokio::time::sleep(Duration::from_secs(20).saturating_sub(world.now()));
+    Task { work: Box::pin(wait.then(|()| task.work)), ..task }
 }
 
 /// In half of the runs with short logs, each store gets a limit for all its logs that a few regions reach.

@@ -507,6 +507,7 @@ mod tests {
         assert!(is_quorum(&joint, &stores(&[1, 3, 4])));
     }
 
+    /// A leader that has not applied a membership change counts the earlier members, even after a split.
     #[test]
     fn a_split_does_not_hide_the_membership_before_a_change() {
         let at = |version, region| Region { region_epoch: Some(RegionEpoch { conf_ver: 2, version }), ..region };

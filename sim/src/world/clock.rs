@@ -97,6 +97,7 @@ impl Clock for SimClock {
 mod tests {
     use super::*;
 
+    /// A stopped machine cannot detect the stop if its wall clock is set back by the same duration meanwhile.
     #[tokio::test(start_paused = true)]
     async fn a_step_of_the_wall_clock_cannot_hide_a_stop() {
         let clock = SimClock::new(Instant::now(), Duration::from_secs(1), 0);

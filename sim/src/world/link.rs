@@ -359,6 +359,8 @@ nokv_proto::for_tiny_kv_calls! {
 mod tests {
     use super::*;
 
+    /// Raw writes are not deduplicated, and no real connection repeats a request. A delayed duplicate would apply a
+    /// write that every leader has rejected.
     #[tokio::test(start_paused = true)]
     async fn raw_writes_are_never_repeated() {
         let world = crate::run::test_world();

@@ -154,6 +154,7 @@ mod tests {
 
     use super::*;
 
+    /// Otherwise a disk failure during recovery would keep the node down after the faults have ended.
     #[tokio::test(start_paused = true)]
     async fn a_node_whose_disk_fails_at_its_start_is_started_again() {
         let world = crate::run::test_world();

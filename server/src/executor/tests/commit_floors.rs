@@ -120,6 +120,8 @@ async fn commit_under_another_leadership() -> (Option<CommitRefusal>, u64) {
     txn.guard(3, commit_ts).await
 }
 
+/// A paused leader may finish a prewrite whose retry the next leader has already served. A floor set then could exceed
+/// the commit timestamp.
 #[tokio::test]
 async fn a_first_attempt_sets_no_floor_after_its_leadership() {
     assert_eq!(commit_under_another_leadership().await, (None, 0));

@@ -90,6 +90,8 @@ async fn who_comes_from_below_the_safe_point_is_refused() {
     assert_eq!(rig.executor.write(&context(1), &prewrite(&["b"], 45)).await.unwrap().errors, []);
 }
 
+/// Garbage collection may resolve a lock that a reader has met. The reader then finds no record at the primary, which
+/// is not a protocol violation.
 #[tokio::test]
 async fn who_committed_before_the_safe_point_rose_learns_it_and_nobody_is_called_rolled_back() {
     let rig = Rig::start(ExecutorOptions::default()).await;

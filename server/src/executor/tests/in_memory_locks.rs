@@ -221,6 +221,7 @@ impl TimestampOracle for SetClock {
 }
 
 /// After a failover the clock may come back behind what this store had supposed, and others hear of it first.
+/// A transaction that begins then would not see a commit at the store's estimate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     let mut rig = Rig::start(ExecutorOptions::default()).await;
@@ -291,6 +292,8 @@ async fn a_push_into_the_future_while_a_commit_waits_does_not_move_it_there() {
 }
 
 /// The oracle comes back with a clock that is an hour ahead.
+/// That happens when placement elects a new leader. An earlier failure to reach the oracle is no reason to reject its
+/// timestamps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unavailable_oracle_is_asked_again_before_a_timestamp_is_refused() {
     let mut rig = Rig::start(ExecutorOptions::default()).await;

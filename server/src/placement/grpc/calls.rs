@@ -83,10 +83,12 @@ impl<E: Engine> Placement<E> {
         let (members, leader) = self.members();
         if members.is_empty()
             && let Some(response) = self.inner.link.last_members()
-            && response.leader.as_ref().is_none_or(|leader| leader.member_id != self.inner.store.id)
         {
             // This node is no member: what its reporter heard. It asks nobody, or two such might ask in circles.
-            return Ok(response);
+            if response.leader.as_ref().is_none_or(|leader| leader.member_id != self.inner.store.id) {
+                return Ok(response);
+            }
+            nokv_engine::coverage::hit(crate::placement::coverage::FORMER_LEADER_IS_ASKED);
         }
         if cluster_id == 0 || leader.is_none() {
             return Err(Status::unavailable("placement has no leader at the moment"));

@@ -20,7 +20,7 @@ END
 }
 
 # The commit of the release from which a rolling upgrade must work.
-readonly PREVIOUS_RELEASE=9d4e2dd8
+readonly PREVIOUS_RELEASE=f17ef914
 ALL=(advisories seeds serializable gateways mutations recoveries damage wire redis-suite http-suite compat-tls)
 ALL+=(lost-zone)
 ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs operator)

@@ -2,7 +2,7 @@
 """Who may use whom: compares the table below with what cargo says, and with the table in docs/design/architecture.md.
 
 Also checks that the two cores build without any disk or network library, the server without RocksDB and flags, and the
-embedded store without a server, however deep in the tree.
+embedded store without a server, however deep in the tree; and that each crate has a description and names the release.
 Usage: scripts/crate_table.py [ROOT]; reads only.
 """
 
@@ -60,7 +60,7 @@ def main(root):
     breaches = workspace_breaches(root) + documented_table_breaches(root)
     for crate, unwanted in BUILDS_WITHOUT.items():
         breaches += tree_breaches(root, crate, unwanted)
-    breaches += feature_breaches(root)
+    breaches += feature_breaches(root) + metadata_breaches(root)
     for breach in breaches:
         print(f"crate table: {breach}")
     return 1 if breaches else 0
@@ -82,6 +82,17 @@ def workspace_breaches(root):
             if dependency.get("path") and used not in allowed:
                 breaches.append(f"{crate} uses {used} ({kind}); it may use: {', '.join(sorted(MAY_USE[crate])) or '-'}")
     return breaches
+
+
+def metadata_breaches(root: Path) -> list[str]:
+    """Crates without a description, and libraries whose version is not 0.1.N+RELEASE (see Cargo.toml)."""
+    packages = json.loads(cargo(root, "metadata", "--no-deps", "--format-version", "1"))["packages"]
+    versions = {package["name"]: package["version"] for package in packages}
+    release = versions.pop("nokv")
+    breaches = [f"{it['name']} has no description in its Cargo.toml" for it in packages if not it["description"]]
+    return breaches + [f"{name} has version {version}; raise the patch number of 0.1, and end it with +{release}"
+                       for name, version in versions.items()
+                       if not re.fullmatch(rf"0\.1\.\d+\+{re.escape(release)}", version)]
 
 
 def tree_breaches(root, crate, unwanted):

@@ -10,7 +10,7 @@ const NAME_UNFINISHED: &str = "NOKV.tmp";
 /// What a new ext4 file system has in its root.
 const LOST_AND_FOUND: &str = "lost+found";
 /// The releases that a marker may require and that this program satisfies, oldest first.
-const RELEASES: [&str; 2] = ["0.3", "0.4"];
+const RELEASES: [&str; 3] = ["0.3", "0.4", "0.5"];
 const REQUIRES: &str = ", requires NoKV ";
 
 /// The lock on a directory.

@@ -116,15 +116,15 @@ fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
     until("the store registers", || {
         let status = node.json(&["cluster", "upgrade", "status"]);
         assert_eq!(status["cluster_version"], "0.2");
-        if status["upgrading_to"] == "0.4" { Ok(()) } else { Err(status) }
+        if status["upgrading_to"] == "0.5" { Ok(()) } else { Err(status) }
     });
     assert_eq!(marker(), "nokv engine, format 2\n");
     let create_sharded = || node.run(&["space", "create", "orders", "--shard-by", "hash"]);
     let (code, _, said) = create_sharded();
     assert!(code != 0 && said.contains("a sharded space requires cluster version 0.3"), "{said}");
     for _ in 0..2 {
-        assert_eq!(ask(&node, &["cluster", "upgrade", "finish"]), "cluster version: 0.4");
-        assert_eq!(marker(), "nokv engine, format 2, requires NoKV 0.4 or later\n");
+        assert_eq!(ask(&node, &["cluster", "upgrade", "finish"]), "cluster version: 0.5");
+        assert_eq!(marker(), "nokv engine, format 2, requires NoKV 0.5 or later\n");
     }
     assert_eq!(create_sharded().0, 0);
     let marker_file = std::fs::File::open(workdir.join("NOKV")).unwrap();
@@ -132,7 +132,7 @@ fn a_directory_of_release_0_2_keeps_its_format_until_the_upgrade_is_finished() {
     node.stop();
     assert_eq!(check(), 0);
     let node = Node::start(&workdir, &["--status-addr", "off"]);
-    assert_eq!(node.json(&["cluster", "status"])["cluster_version"], "0.4");
+    assert_eq!(node.json(&["cluster", "status"])["cluster_version"], "0.5");
     assert_eq!(ask(&node, &["get", "apple"]), "red");
 }
 

@@ -267,15 +267,15 @@ async fn a_node_of_another_version_is_refused_and_nothing_changes() {
     let stores =
         || async { first.pd().await.get_all_stores(GetAllStoresRequest::default()).await.unwrap().into_inner() };
     let before = stores().await;
-    for (version, why) in [("7.1.0", "more than one"), ("0.6.0", "more than one"), ("0.1.0", "older than cluster")] {
+    for (version, why) in [("7.1.0", "more than one"), ("0.7.0", "more than one"), ("0.1.0", "older than cluster")] {
         let said = newer(version).await.expect_err("it must not join").to_string();
         assert!(said.contains(why), "{said}");
     }
     assert_eq!(stores().await.stores.len(), before.stores.len());
     // Its directory was given nothing: with a version that fits, the same one joins as if it were new.
-    let node = newer("0.5.3").await.expect("it joins");
+    let node = newer("0.6.3").await.expect("it joins");
     let listed = stores().await.stores;
-    assert_eq!(listed.iter().find(|store| store.id == node.store().0).unwrap().version, "0.5.3");
+    assert_eq!(listed.iter().find(|store| store.id == node.store().0).unwrap().version, "0.6.3");
     node.stop().await;
 }
 
@@ -294,9 +294,9 @@ async fn a_new_cluster_raises_its_version_when_all_first_members_have_started() 
     let refused = client.require(nokv_client::Feature::StoredVersion).await.unwrap_err();
     assert!(refused.message().contains("nokv cluster upgrade finish") || refused.code() == tonic::Code::Unavailable);
     let _last = start(2);
-    ask_until("the new version", version, |version: &String| version == "0.4").await;
+    ask_until("the new version", version, |version: &String| version == "0.5").await;
     for folder in &folders {
-        assert!(std::fs::read_to_string(folder.path().join("NOKV")).unwrap().contains("requires NoKV 0.4"));
+        assert!(std::fs::read_to_string(folder.path().join("NOKV")).unwrap().contains("requires NoKV 0.5"));
     }
 }
 

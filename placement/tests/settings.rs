@@ -26,7 +26,7 @@ struct Leader {
 }
 
 fn store(id: u64) -> Store {
-    Store { id, address: format!("s{id}:1"), version: "0.4.0".to_owned(), ..Store::default() }
+    Store { id, address: format!("s{id}:1"), version: "0.5.0".to_owned(), ..Store::default() }
 }
 
 /// Region `id` of twelve, with voters on these stores.
@@ -224,7 +224,7 @@ fn before_the_upgrade_only_the_settings_record_is_written() {
     leader.batch(|_, _| ());
     let fenced: BTreeMap<_, _> = (1..=4).map(|id| (StoreId(id), Version::CURRENT)).collect();
     leader.batch(|state, batch| state.finish_upgrade(&[], &fenced, batch)).unwrap();
-    assert_eq!(leader.messages(0), ["cluster version raised from 0.2 to 0.4"]);
+    assert_eq!(leader.messages(0), ["cluster version raised from 0.2 to 0.5"]);
 }
 
 #[test]
@@ -325,9 +325,9 @@ fn an_event_is_one_short_line() {
 #[test]
 fn changes_of_the_state_become_events_once() {
     let mut leader = Leader::new(Version::CURRENT);
-    let first = ["the cluster was created with version 0.4", "store 1 became the placement leader in term 6"];
+    let first = ["the cluster was created with version 0.5", "store 1 became the placement leader in term 6"];
     assert_eq!(leader.messages(0)[..3], [first[0], first[1], "store 1 joined at s1:1"]);
-    let moved = Store { address: "t:2".to_owned(), version: "0.4.1".to_owned(), ..store(2) };
+    let moved = Store { address: "t:2".to_owned(), version: "0.5.1".to_owned(), ..store(2) };
     for store in [moved.clone(), moved] {
         leader.decide(Command::PutStore { store, directory: 0 });
     }
@@ -351,7 +351,7 @@ fn changes_of_the_state_become_events_once() {
     }
     let expected = [
         "store 2 moved from s2:1 to t:2",
-        "store 2 changed from release 0.4.0 to 0.4.1",
+        "store 2 changed from release 0.5.0 to 0.5.1",
         "store 4 is being removed",
         "store 4 is no longer being removed",
         "store 4 is being removed",

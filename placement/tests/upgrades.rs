@@ -200,7 +200,7 @@ fn a_stale_record_or_a_stopped_store_refuses_the_upgrade_and_closes_no_directory
     assert_eq!(hosts_placement, Err(UpgradeRefusal::Unconfirmed(other)));
     assert_eq!(world.finish(), Ok(NEW));
     assert_eq!(
-        [OLD, Version::new(0, 5), Version::new(0, 4)].map(|it| world.join(StoreId(60), it)),
+        [OLD, Version::new(0, 6), Version::new(0, 4)].map(|it| world.join(StoreId(60), it)),
         [false, false, true]
     );
 }
@@ -257,7 +257,7 @@ fn a_new_cluster_of_two_releases_waits_for_an_administrator() {
 
 #[test]
 fn an_upgrade_to_this_release_is_finished_from_every_cluster_version() {
-    for earlier in [OLD, NEW] {
+    for earlier in [OLD, NEW, Version::new(0, 4)] {
         let mut world = World::new(earlier, false, None);
         world.restart(StoreId(1), Some(Version::CURRENT));
         assert!(world.join(StoreId(1), Version::CURRENT));

@@ -15,7 +15,7 @@
 use std::fmt;
 
 /// The version of this program. It equals the version of the package `nokv`.
-pub const RELEASE: &str = "0.4.0";
+pub const RELEASE: &str = "0.5.0";
 
 /// A release without its patch number. Patch releases do not change formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,7 +116,7 @@ impl Version {
     /// The cluster version where none is stored, and in every cluster without placement.
     pub const BASE: Version = Version::new(0, 2);
     /// The release of this program.
-    pub const CURRENT: Version = Version::new(0, 4);
+    pub const CURRENT: Version = Version::new(0, 5);
 
     /// The release `major.minor`.
     pub const fn new(major: u16, minor: u16) -> Self {
@@ -228,9 +228,9 @@ mod tests {
 
     #[test]
     fn a_cluster_admits_its_own_version_and_the_next() {
-        let admitted = |major, minor| Version::new(0, 4).admit(Version::new(major, minor)).is_ok();
-        assert_eq!([3, 4, 5, 6].map(|minor| admitted(0, minor)), [false, true, true, false]);
-        assert!(!admitted(1, 4));
+        let admitted = |major, minor| Version::new(0, 5).admit(Version::new(major, minor)).is_ok();
+        assert_eq!([4, 5, 6, 7].map(|minor| admitted(0, minor)), [false, true, true, false]);
+        assert!(!admitted(1, 5));
     }
 
     #[test]

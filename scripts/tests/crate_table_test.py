@@ -42,6 +42,21 @@ class Workspace(unittest.TestCase):
         self.assertEqual(len(self.breaches(gadget=[])), 1)
 
 
+class Metadata(unittest.TestCase):
+    def breaches(self, version, description="A client"):
+        packages = [{"name": "nokv", "version": "0.5.0", "description": "A database"},
+                    {"name": "nokv-client", "version": version, "description": description}]
+        with mock.patch.object(crate_table, "cargo", return_value=json.dumps({"packages": packages})):
+            return len(crate_table.metadata_breaches(Path(".")))
+
+    def test_a_library_stays_compatible_with_0_1_0_and_names_the_release(self):
+        versions = ["0.1.5+0.5.0", "0.1.0", "0.1.4+0.4.0", "0.5.0+0.5.0"]
+        self.assertEqual([self.breaches(version) for version in versions], [0, 1, 1, 1])
+
+    def test_a_crate_has_a_description(self):
+        self.assertEqual(self.breaches("0.1.5+0.5.0", description=None), 1)
+
+
 class Trees(unittest.TestCase):
     def breaches(self, *tree):
         with mock.patch.object(crate_table, "cargo", return_value="\n".join(tree) + "\n"):

@@ -13,19 +13,19 @@ fn the_first_store_has_the_cluster_version_before_it_serves() {
     let (code, said) = Process::spawn(&mut Node::command(dir.path(), &["--audit-log", log.to_str().unwrap()])).wait();
     assert!(code != Some(0) && said.contains("audit"), "{said}");
     let marker = std::fs::read_to_string(dir.path().join("NOKV")).unwrap();
-    assert!(marker.contains("requires NoKV 0.4"), "{marker}");
+    assert!(marker.contains("requires NoKV 0.5"), "{marker}");
 }
 
 #[test]
 fn a_new_cluster_starts_at_this_release_and_so_does_a_store_that_joins() {
     let mut cluster = Cluster::new();
     cluster.add(&[]);
-    assert_eq!(cluster.until_status("a leader", |_| true)["cluster_version"], "0.4");
+    assert_eq!(cluster.until_status("a leader", |_| true)["cluster_version"], "0.5");
     cluster.add(&[]);
     for store in ["store-1", "store-2"] {
         until("the directory is closed to release 0.2", || {
             let marker = std::fs::read_to_string(cluster.path(store).join("NOKV")).unwrap();
-            if marker.contains("requires NoKV 0.4") { Ok(()) } else { Err(marker) }
+            if marker.contains("requires NoKV 0.5") { Ok(()) } else { Err(marker) }
         });
     }
 }
@@ -37,9 +37,9 @@ fn finish_names_a_store_that_hangs_and_says_whether_it_has_begun() {
     std::fs::rename(cluster.path("stopped"), cluster.path("store-1")).unwrap();
     (0..2).for_each(|_| cluster.add(&[]));
     let finish = || cluster.run(3, &["cluster", "upgrade", "finish"]);
-    let is_closed = || std::fs::read_to_string(cluster.path("store-1/NOKV")).unwrap().contains("requires NoKV 0.4");
+    let is_closed = || std::fs::read_to_string(cluster.path("store-1/NOKV")).unwrap().contains("requires NoKV 0.5");
     until("both stores have registered", || {
-        cluster.run(3, &["cluster", "upgrade", "status"]).1.contains("all stores run 0.4")
+        cluster.run(3, &["cluster", "upgrade", "status"]).1.contains("all stores run 0.5")
     });
 
     cluster.signal(2, "STOP");
@@ -49,7 +49,7 @@ fn finish_names_a_store_that_hangs_and_says_whether_it_has_begun() {
     cluster.signal(2, "CONT");
     let (code, _, said) = until("store 2 reports", || {
         // Only the second round names the new version.
-        cluster.node(2).proxy.cut_at(b"\x030.4");
+        cluster.node(2).proxy.cut_at(b"\x030.5");
         let outcome = finish();
         if is_closed() { Ok(outcome) } else { Err(outcome.2) }
     });

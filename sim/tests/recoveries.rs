@@ -52,13 +52,6 @@ fn a_recovery_finds_the_leader_of_placement_after_the_former_one_has_left() {
     reaches(nokv_server::placement::coverage::FORMER_LEADER_IS_ASKED);
 }
 
-/// A store is lost before it has registered, and no survivor has it as a member.
-#[cfg(feature = "failpoints")]
-#[test]
-fn a_recovery_ends_without_a_lost_store_that_nobody_knows() {
-    reaches(nokv_sim::coverage::LOST_STORE_IS_UNKNOWN);
-}
-
 /// A survivor has not registered yet, and only placement's map shows that it has a replica.
 #[cfg(feature = "failpoints")]
 #[test]

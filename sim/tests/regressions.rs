@@ -76,7 +76,7 @@ fn reused_address_does_not_inherit_store_identity() {
 /// Every initial copy takes longer than the primary holds its garbage collection.
 #[test]
 fn a_longer_hold_lets_the_initial_copy_end() {
-    reaches(INITIAL_COPY_OUTLASTS_HOLD, "sites_standby", sites::SECONDS);
+    reaches(INITIAL_COPY_OUTLASTS_HOLD, "sites_switchover", sites::SECONDS);
 }
 
 /// The change to semi-synchronous mode waits for a standby that is copied again.
@@ -88,7 +88,7 @@ fn a_longer_hold_lets_a_later_copy_end() {
 /// Retention deletes a backup on time, although no client has requested a timestamp for seconds.
 #[test]
 fn a_backup_expires_on_an_idle_cluster() {
-    reaches(BACKUP_EXPIRES_WHILE_IDLE, "operator", 2);
+    reaches(BACKUP_EXPIRES_WHILE_IDLE, "operator", 10);
 }
 
 /// The writer has deleted every key of the prefix that is to be restored.
@@ -100,7 +100,7 @@ fn the_restore_that_is_paused_has_keys() {
 /// The job of a backup appears, paused, after its caller has timed out.
 #[test]
 fn a_job_that_begins_after_its_caller_has_left_is_settled() {
-    reaches(JOB_BEGINS_WITHOUT_CALLER, "jobs_slow_location", jobs::SECONDS);
+    reaches(JOB_BEGINS_WITHOUT_CALLER, "jobs_slow_location", 1);
 }
 
 /// A lost store without replicas is still a member, so the old disk of the other store must be declared.

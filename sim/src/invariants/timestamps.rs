@@ -22,7 +22,7 @@ pub struct Timestamps {
 }
 
 impl Timestamps {
-    /// The disks have gone back in time.
+    /// Forgets all timestamps so far, as is needed when the disks have gone back in time.
     pub(crate) fn forget(&self) {
         (*self.highest.lock(), *self.repeated.lock()) = (0, Timestamp::ZERO);
         self.given.lock().clear();

@@ -33,7 +33,7 @@ use tokio::time::{sleep, timeout};
 pub(crate) use self::operator::{Operator, eventually, last_of};
 use self::rules::Rules;
 pub(crate) use self::rules::judge_restore;
-use crate::coverage::{JOB_BEGINS_WITHOUT_CALLER, hit};
+use crate::coverage::{JOB_BEGINS_WITHOUT_CALLER, hit, is_arranged};
 use crate::faults::Faults;
 use crate::gateways::clear_locks;
 use crate::random::Random;
@@ -143,6 +143,10 @@ impl Story {
     /// A request whose caller has timed out may still be checking the location, and then create its job.
     async fn await_late_jobs(&self) {
         let newest = records(&self.world).map(|state| state.jobs().map(|job| job.id).max());
+        if is_arranged(JOB_BEGINS_WITHOUT_CALLER) {
+            // The caller leaves while the backup is still being copied.
+            let _ = timeout(self.world.random().millis(20, 150), self.operator.back_up(Default::default(), None)).await;
+        }
         sleep(Duration::from_secs(5)).await;
         let backups = self.operator.unfinished(Kind::Backup);
         if newest.is_some_and(|newest| backups.iter().any(|job| Some(job.id) > newest && !job.is_active())) {

@@ -21,6 +21,7 @@ use super::reader::Reader;
 use super::salvage::Remains;
 use super::updates::Update;
 use super::{Fallible, OPERATOR, Story};
+use crate::coverage::{LOST_STORE_IS_MEMBER, is_arranged};
 use crate::gateways::Host;
 use crate::jobs::{Operator, eventually};
 use crate::placement_world;
@@ -98,6 +99,9 @@ impl Story {
         let random = &mut self.random;
         let (stores, replicas) = random.pick(&SHAPES).copied().filter(|_| remains.is_none()).unwrap_or((1, 1));
         let regions = if remains.is_some() { 1 } else { OPERATOR.regions };
+        // One of these two stores has no replica.
+        let (stores, replicas, regions) =
+            if is_arranged(LOST_STORE_IS_MEMBER) { (2, 1, 1) } else { (stores, replicas, regions) };
         let scenario = Scenario { stores, replicas, regions, ..OPERATOR };
         let options = RunOptions { seed: random.number(), scenario, ..self.options.clone() };
         let hosts = placement_world::world(&options);

@@ -41,9 +41,6 @@ impl Story {
         }
         let stores = Vec::from_iter(self.addr().world.slots().iter().map(|slot| slot.store));
         let absent = self.absent_stores(&stores).await?;
-        if stores.len() == 1 && !absent.is_empty() {
-            hit(LOST_STORE_IS_MEMBER);
-        }
         let is_alone = stores.len() + absent.len() == 1;
         let is_following = (record.role(), record.phase()) == (Role::Standby, Phase::Streaming);
         let stays_closed = (record.fenced || is_following) && self.has_closed_regions();
@@ -102,7 +99,11 @@ impl Story {
     /// The members beside `stores`. A lost store stays one if it left nothing to recover.
     async fn absent_stores(&self, stores: &[StoreId]) -> Fallible<Vec<u64>> {
         let members = remaining_stores(&self.addr().state().await?).into_iter().map(|it| it.store_id);
-        Ok(members.filter(|id| !stores.contains(&StoreId(*id))).collect())
+        let absent = Vec::from_iter(members.filter(|id| !stores.contains(&StoreId(*id))));
+        if stores.len() == 1 && !absent.is_empty() {
+            hit(LOST_STORE_IS_MEMBER);
+        }
+        Ok(absent)
     }
 
     async fn declare_without(&self, absent: &[u64]) -> Fallible {

@@ -40,7 +40,7 @@ const PLOTS: [&[Cue]; 11] = [
 
 /// The plots that lead to a coverage mark. While the mark is arranged, a run has no other steps.
 const ARRANGED: [(&str, &[Cue]); 3] = [
-    (BACKUP_EXPIRES_WHILE_IDLE, &[Cue::First("nokv backup schedule"), REST, REST]),
+    (BACKUP_EXPIRES_WHILE_IDLE, &[Cue::First("nokv backup schedule"), REST, REST, REST, REST, REST, REST, REST, REST]),
     (LOST_STORE_IS_MEMBER, &[Cue::First("nokv recover"), STORES, STORES]),
     (
         DRILL_REJOINS_PROMOTED,

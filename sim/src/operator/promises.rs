@@ -115,9 +115,6 @@ impl Story {
 
     async fn audit_location(&self, location: &mut Location) -> Fallible {
         let (storage, url) = (location.storage(), location.url);
-        if is_arranged(BACKUP_EXPIRES_WHILE_IDLE) {
-            sleep(Duration::from_secs(KEEP_S)).await;
-        }
         let entries = storage.backups().await?;
         let mut listed = BTreeSet::new();
         for entry in &entries {
@@ -147,6 +144,9 @@ impl Story {
         }
         let is_whole = |it: &Promise| it.files.iter().all(|file| location.files.file(file).is_some());
         let gone = Vec::from_iter(location.backups.iter().filter(|(id, it)| !listed.contains(id) || !is_whole(it)));
+        if is_arranged(BACKUP_EXPIRES_WHILE_IDLE) && !gone.is_empty() {
+            self.worlds.iter().for_each(|world| world.invariants.timestamps.forget());
+        }
         let too_early = || gone.iter().find(|(id, it)| !location.may_expire(**id, it, self.clock()));
         if too_early().is_some() {
             hit(BACKUP_EXPIRES_WHILE_IDLE);

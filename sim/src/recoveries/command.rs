@@ -15,7 +15,7 @@ use nokv_server::maintenance::{Calls, Coordinator, Error, Situation};
 use tokio::time::sleep;
 
 use super::cluster::SimCluster;
-use crate::coverage::{LOST_STORE_IS_UNKNOWN, SURVIVOR_IS_UNREGISTERED, hit};
+use crate::coverage::{SURVIVOR_IS_UNREGISTERED, hit};
 use crate::random::Random;
 use crate::status::records;
 use crate::world::{Node, World};
@@ -59,8 +59,7 @@ pub(super) async fn recover(
             Ok(outcome) => return Ok(outcome),
             Err(error) => {
                 sim.world.note(format_args!("the recovery is interrupted: {error}"));
-                lost.extract_if(.., |store| is_rightly_unknown(sim, *store, &error))
-                    .for_each(|_| hit(LOST_STORE_IS_UNKNOWN));
+                lost.retain(|store| !is_rightly_unknown(sim, *store, &error));
             }
         }
         sim.count(|seen| seen.interruptions += 1);

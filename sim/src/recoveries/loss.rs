@@ -11,12 +11,14 @@ use nokv_raftstore::entry::Payload;
 use nokv_raftstore::read_delegate::DelegateState;
 use nokv_raftstore::records::ApplyRecord;
 use nokv_raftstore::{MemberChange, MembersRequest, NewRegion, PeerId, RegionExt as _, RegionId, SplitRequest};
+use nokv_server::fence::placement_regions;
 use nokv_transport::StoreId;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 use tokio::time::sleep;
 
 use super::writes::Writes;
+use crate::coverage::{LATE_STORE, SURVIVOR_IS_UNREGISTERED, is_arranged};
 use crate::random::Random;
 use crate::world::{Loss, Node, World};
 
@@ -37,10 +39,21 @@ pub(super) async fn lose_majority(world: &Arc<World>, writes: &Arc<Writes>, rand
     random.shuffle(&mut stores);
     stores.retain(|store| survivor.is_none_or(|kept| !kept.contains(store)));
     stores.truncate(majority);
+    if is_arranged(SURVIVOR_IS_UNREGISTERED) {
+        // A recovery cannot know a survivor that the map does not name either (docs/limits.md), so that store is lost.
+        let (all, survives) = (world.slots(), is_mapped(world, LATE_STORE).await);
+        stores = all.iter().map(|slot| slot.store).filter(|store| *store != LATE_STORE || !survives).collect();
+    }
     world.abandon_history();
     world.pause_scheduling(true);
     stores.iter().for_each(|store| world.lose(*store));
     stores.iter().map(|store| store.0).collect()
+}
+
+async fn is_mapped(world: &Arc<World>, store: StoreId) -> bool {
+    let Some(link) = world.placement_link(super::OPERATOR) else { return false };
+    let regions = placement_regions(&link).await.unwrap_or_default();
+    regions.iter().flat_map(|region| &region.peers).any(|peer| peer.store_id == store.0)
 }
 
 /// The entries of a replica's log after its applied index.

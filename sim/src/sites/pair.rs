@@ -285,9 +285,20 @@ impl Sites {
 
     /// Until the faults end, raises the safe point at `side` to a moment not long ago, as far as its placement allows.
     pub async fn collect_garbage(self: Arc<Self>, side: Side, mut random: Random) {
+        let (pace_ms, back_ms_max) = (random.between(300, 3_000), random.between(0, 3_000));
+        self.raise_safe_point(side, random, pace_ms, back_ms_max).await;
+    }
+
+    /// Raises the safe point about every `pace_ms`, to at most `back_ms_max` before the newest timestamp.
+    pub(super) async fn raise_safe_point(
+        self: Arc<Self>,
+        side: Side,
+        mut random: Random,
+        pace_ms: u64,
+        back_ms_max: u64,
+    ) {
         let world = self.world(side);
         let Some(way) = PlacementWay::new(world, COLLECTOR) else { return };
-        let (pace_ms, back_ms_max) = (random.between(300, 3_000), random.between(0, 3_000));
         while !self.is_calm() {
             let now = world.invariants.timestamps.newest().physical_ms();
             let target = Timestamp::compose(now.saturating_sub(random.between(0, back_ms_max)), 0);

@@ -29,8 +29,6 @@ use crate::workloads::ledgers::{ACCOUNTS, OPENING};
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long the operator waits for a copy under a short hold.
 const COPY_PATIENCE: Duration = Duration::from_secs(50);
-/// A delay between the sites at which a copy takes longer than a short hold.
-const SLOW_LINK: Duration = Duration::from_millis(400);
 
 /// What happens once the standby follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,15 +132,17 @@ impl Story {
     /// Starts the traffic and the replication, and waits for the initial copy.
     async fn start(&mut self) -> Result<(), String> {
         self.traffic.begin(Side::East, &mut self.clients, &mut self.random);
-        let must_outlast = is_arranged(INITIAL_COPY_OUTLASTS_HOLD) || is_arranged(LATER_COPY_OUTLASTS_HOLD);
         for side in Side::BOTH {
-            if self.random.chance(600) || must_outlast {
+            if self.random.chance(600) {
                 self.services.spawn(self.sites.clone().collect_garbage(side, self.random.fork()));
             }
         }
         self.pause(600).await;
         // Garbage collection may pass the standby, which is then copied again.
-        let hold_max = (self.random.chance(200) || must_outlast).then(|| self.random.millis(100, 2_000));
+        let mut hold_max = self.random.chance(200).then(|| self.random.millis(100, 2_000));
+        if is_arranged(INITIAL_COPY_OUTLASTS_HOLD) || is_arranged(LATER_COPY_OUTLASTS_HOLD) {
+            hold_max = Some(Duration::from_millis(1));
+        }
         self.has_short_hold = hold_max.is_some();
         self.start_with(hold_max).await?;
         self.traffic.close(Side::West);
@@ -164,22 +164,18 @@ impl Story {
         mark: &'static str,
         work: impl AsyncFn(&mut Self) -> Result<(), String>,
     ) -> Result<(), String> {
-        let sites = self.sites.clone();
-        let set_delay = |delay| sites.worlds().for_each(|world| world.distance.lock().delay = delay);
-        let usual = sites.world(Side::East).distance.lock().delay;
+        let (mut collector, mut patience) = (JoinSet::new(), COPY_PATIENCE);
         if is_arranged(mark) {
-            set_delay(SLOW_LINK);
-            sleep(Duration::from_secs(5)).await;
+            collector.spawn(self.sites.clone().raise_safe_point(self.primary, self.random.fork(), 30, 0));
+            sleep(Duration::from_secs(1)).await;
+            patience /= 10;
         }
-        if let Ok(ended) = timeout(COPY_PATIENCE, work(self)).await {
-            ended?;
-        } else {
-            hit(mark);
-            self.lengthen_hold().await?;
-            work(self).await?;
+        if let Ok(ended) = timeout(patience, work(self)).await {
+            return ended;
         }
-        set_delay(usual);
-        Ok(())
+        hit(mark);
+        self.lengthen_hold().await?;
+        work(self).await
     }
 
     async fn lengthen_hold(&mut self) -> Result<(), String> {

@@ -35,7 +35,7 @@ use tokio::sync::watch;
 
 use super::link::{PLACEMENT_CLIENTS, STORE_CLIENTS};
 use super::{ClientLink, NodesDirectory, OracleLink, Slot, StoreLink, World, merge_of};
-use crate::coverage::{LOST_STORE_IS_UNKNOWN, SURVIVOR_IS_UNREGISTERED, is_arranged};
+use crate::coverage::{LATE_STORE, SURVIVOR_IS_UNREGISTERED, is_arranged};
 use crate::random::Random;
 use crate::zones::ZONE_LABEL;
 
@@ -129,12 +129,9 @@ pub(super) fn assemble(
     Ok(Assembled { assembly, tasks, link, placement, checker: is_watched.then_some(checker) })
 }
 
-/// While a mark of unregistered stores is arranged, half of the stores send their first heartbeat late.
+/// While [`SURVIVOR_IS_UNREGISTERED`] is arranged, one store sends its first heartbeat after the recovery has begun.
 fn delay_registration(world: &World, store: StoreId, task: Task) -> Task {
-    let is_late = (is_arranged(LOST_STORE_IS_UNKNOWN) || is_arranged(SURVIVOR_IS_UNREGISTERED))
-        && task.name == "heartbeats"
-        && Random::new(world.options.seed ^ store.0, "registration").chance(500);
-    if !is_late {
+    if !(is_arranged(SURVIVOR_IS_UNREGISTERED) && store == LATE_STORE && task.name == "heartbeats") {
         return task;
     }
     let wait = tokio::time::sleep(Duration::from_secs(20).saturating_sub(world.now()));

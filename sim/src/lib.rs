@@ -74,6 +74,8 @@ pub mod checkers;
 pub mod cli;
 pub mod coprocessor;
 pub mod coverage;
+#[cfg(test)]
+mod family_tests;
 pub mod faults;
 pub mod gateways;
 pub mod hot_keys;

@@ -3,7 +3,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `scenarios.rs`, `same_seed.rs` | a few seeds of every scenario; a seed decides everything |
+//! | `scenarios.rs`, `same_seed.rs` | placement and two clusters; a seed decides everything |
 //! | `regressions.rs`, `mutations.rs` | bugs that were found; bugs that are planted |
 //! | `coprocessor.rs`, `gateways.rs`, `hot_keys.rs`, `isolation.rs` | kinds of request |
 //! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |

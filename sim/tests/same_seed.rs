@@ -15,11 +15,20 @@ fn options(seed: u64, sink: Sink) -> RunOptions {
     RunOptions { seed, scenario: Scenario::of_seed(seed), seconds: 8, sink }
 }
 
-in_parts!(the_same_seed_gives_the_same_trace: a b);
-fn the_same_seed_gives_the_same_trace(part: Part) {
-    for seed in part.of(0..48) {
-        let (first, second) = (run(&options(seed, Sink::Hash)), run(&options(seed, Sink::Hash)));
-        assert_eq!(first, second, "replay: {}", first.replay());
+in_parts!(the_same_seed_gives_the_same_trace_here_and_in_another_process: a b);
+fn the_same_seed_gives_the_same_trace_here_and_in_another_process(part: Part) {
+    for first_seed in part.of([0, 24]) {
+        let output = Command::new(env!("CARGO_BIN_EXE_nokv-sim"))
+            .args(["--seeds", &format!("{first_seed}..{}", first_seed + 24), "--seconds", "8", "--verbose"])
+            .output()
+            .expect("the binary runs");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{text}");
+        for seed in first_seed..first_seed + 24 {
+            let (first, second) = (run(&options(seed, Sink::Hash)), run(&options(seed, Sink::Hash)));
+            assert_eq!(first, second, "replay: {}", first.replay());
+            assert!(text.lines().any(|line| line == first.to_string()), "here: {first}\nthere: {text}");
+        }
     }
 }
 
@@ -48,18 +57,4 @@ fn the_text_of_the_trace_is_the_same_too() {
 fn different_seeds_give_different_traces() {
     let of_seed = |seed| run(&RunOptions { scenario: Scenario::of_seed(15), ..options(seed, Sink::Hash) }).trace_hash;
     assert_ne!(of_seed(1), of_seed(2));
-}
-
-#[test]
-fn another_process_gives_the_same_trace() {
-    let output = Command::new(env!("CARGO_BIN_EXE_nokv-sim"))
-        .args(["--seeds", "0..48", "--seconds", "8", "--jobs", "1", "--verbose"])
-        .output()
-        .expect("the binary runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}");
-    for seed in 0..48 {
-        let here = run(&options(seed, Sink::Hash)).to_string();
-        assert!(text.lines().any(|line| line == here), "here: {here}\nthere: {text}");
-    }
 }

@@ -1,8 +1,8 @@
-//! A few seeds of every scenario.
-//! Many more are for the command line: `scripts/sim.sh --seeds 0..1000`.
+//! Scenarios that the first 360 seeds of the command line lack, and results that no checker would miss.
+//! `scripts/check.sh --full` runs those seeds. For more: `scripts/sim.sh --seeds 0..1000`.
 
 use nokv_sim::run::{RunOptions, run};
-use nokv_sim::scenario::{GO_CLIENTS, SCENARIOS, SHARED_LOCKS, Scenario, WITH_PLACEMENT};
+use nokv_sim::scenario::{Scenario, WITH_PLACEMENT};
 use nokv_sim::sites;
 use nokv_sim::trace::Sink;
 
@@ -15,22 +15,6 @@ pub fn passes(seed: u64, scenario: Scenario, seconds: u64) {
 
 pub fn scenario(name: &str) -> Scenario {
     Scenario::named(name).expect("a scenario of the table")
-}
-
-in_parts!(every_scenario_holds_for_a_few_seeds: a b c d);
-fn every_scenario_holds_for_a_few_seeds(part: Part) {
-    for scenario in part.of(SCENARIOS) {
-        for seed in 0..2 {
-            passes(seed, scenario, 10);
-        }
-    }
-}
-
-#[test]
-fn transactions_of_client_go_hold_for_a_few_seeds() {
-    for (seed, scenario) in (0..).zip(GO_CLIENTS.into_iter().chain(SHARED_LOCKS)) {
-        passes(seed, scenario, 10);
-    }
 }
 
 in_parts!(replication_between_two_clusters_holds_for_a_few_seeds: a b);

@@ -6,6 +6,9 @@
 //! `kill -9`, with a user and a named snapshot; `embedded` is a directory of `nokv db put`. Each has the same keys.
 //!
 //! `data/sharded.tar.gz` is a stopped node of release 0.3 with a space for each method of sharding.
+//!
+//! `data/release-0.4.tar.gz` was written by f17ef914: one node after `kill -9`, with the jobs of a backup and of the
+//! restore of `from/` as `copy/`, a value within its commit record, a space, a keyspace, a user and a named snapshot.
 
 use std::path::Path;
 use std::process::Command;
@@ -145,6 +148,39 @@ fn keys_of_sharded_spaces_are_found_where_release_0_3_has_stored_them() {
     for space in ["hash", "prefix", "delimiter", "tag"] {
         assert_eq!(ask(&node, &["scan", "--space", space]), keys.map(|key| format!("{key}\t{space}")).join("\n"));
         assert_eq!(keys.map(|key| ask(&node, &["get", "--space", space, key])), [space; 5]);
+    }
+}
+
+#[test]
+fn a_directory_of_release_0_4_keeps_its_data_jobs_and_history_across_the_upgrade() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("release-0.4", dir.path());
+    let workdir = dir.path().join("killed");
+    let (inline, large) = ("i".repeat(1_000), "v".repeat(5_000));
+    let pair = |prefix| format!("{prefix}/apple\tred\n{prefix}/inline\t{inline}");
+    let rows = format!("{}\n{}\nlarge\t{large}\nplum\tnew\nzebra\tlast", pair("copy"), pair("from"));
+    let (snapshot, restored_at) = ("471606328009162752", "471606328324521984");
+    for version in ["0.4", "0.5"] {
+        let (code, _, error) = run(&["db", "check", "--dir", workdir.to_str().unwrap()]);
+        assert_eq!(code, 0, "{error}");
+        let node = Node::start(&workdir, &["--status-addr", "off"]);
+        assert_eq!(ask(&node, &["scan"]), rows);
+        assert_eq!(ask(&node, &["get", "--raw", "raw"]), "value");
+        assert_eq!(ask(&node, &["get", "--space", "orders", "1"]), "sent");
+        assert_eq!(ask(&node, &["get", "plum", "--at", snapshot]), "old");
+        let (code, _, error) = node.run(&["get", "copy/apple", "--at", snapshot]);
+        assert!(code == 1 && error.contains(restored_at), "a restored key has no earlier state: {error}");
+        for (kind, name) in [("snapshot", "kept"), ("keyspace", "shop"), ("user", "ann")] {
+            assert!(ask(&node, &[kind, "list"]).contains(name), "{kind}");
+        }
+        assert!(ask(&node, &["cluster", "events"]).contains("gc-life changed from 10m to 1h"));
+        for (kind, id) in [("backup", 3_085), ("restore", 4_110)] {
+            node.until_job(kind, |job| job["id"] == id && job["state"] == "done");
+        }
+        let status = node.until_healthy(&[]);
+        assert_eq!([&status["cluster_version"], &status["history"]["id"]], [version, "2188a46875efe553"]);
+        until("the upgrade is finished", || node.run(&["cluster", "upgrade", "finish"]).1 == "cluster version: 0.5\n");
+        ask(&node, &["put", "zebra", "last"]);
     }
 }
 

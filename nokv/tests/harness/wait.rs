@@ -32,9 +32,10 @@ impl<T, E: Display> Polled for Result<T, E> {
 pub fn until<P: Polled>(what: &str, mut poll: impl FnMut() -> P) -> P::Found {
     let began = Instant::now();
     loop {
+        let polled = Instant::now();
         match poll().found() {
             Ok(found) => return found,
-            Err(seen) => std::thread::sleep(pause(began, what, &seen)),
+            Err(seen) => std::thread::sleep(pause(began, polled, what, &seen)),
         }
     }
 }
@@ -43,16 +44,19 @@ pub fn until<P: Polled>(what: &str, mut poll: impl FnMut() -> P) -> P::Found {
 pub async fn until_async<P: Polled>(what: &str, mut poll: impl AsyncFnMut() -> P) -> P::Found {
     let began = Instant::now();
     loop {
+        let polled = Instant::now();
         match tokio::time::timeout(PATIENCE, poll()).await.expect(what).found() {
             Ok(found) => return found,
-            Err(seen) => tokio::time::sleep(pause(began, what, &seen)).await,
+            Err(seen) => tokio::time::sleep(pause(began, polled, what, &seen)).await,
         }
     }
 }
 
-/// The time until the next poll. It grows, because many polls start a process.
+/// The time until the next poll, which grows with the wait. A poll that starts a process is followed by a longer pause,
+/// so that waiting tests leave the cores to the others.
 #[track_caller]
-fn pause(began: Instant, what: &str, seen: &str) -> Duration {
+fn pause(began: Instant, polled: Instant, what: &str, seen: &str) -> Duration {
     assert!(began.elapsed() < PATIENCE, "timed out waiting: {what}: {seen}");
-    (began.elapsed() / 4).clamp(Duration::from_millis(5), Duration::from_millis(100))
+    let longest = (polled.elapsed() * 4).clamp(Duration::from_millis(100), Duration::from_millis(500));
+    (began.elapsed() / 4).clamp(Duration::from_millis(5), longest)
 }

@@ -31,8 +31,16 @@ const ALONE: &str = "value";
 
 /// The definition of the command line.
 pub fn command() -> Command {
-    let declare = |it: Command| if SERVERS.contains(&it.get_name()) { sources::declare(it) } else { it };
-    help::group_commands(apply(Cli::command().mut_subcommands(declare)))
+    apply_to(Cli::command(), None)
+}
+
+/// Applies the conventions to the commands of `root`, or to `only` one of them, which saves time at every start.
+fn apply_to(root: Command, only: Option<String>) -> Command {
+    help::group_commands(root.mut_subcommands(|command| match command.get_name() {
+        name if only.as_ref().is_some_and(|only| only != name) => command,
+        name if SERVERS.contains(&name) => apply(sources::declare(command)),
+        _ => apply(command),
+    }))
 }
 
 fn apply(command: Command) -> Command {
@@ -48,7 +56,9 @@ fn apply(command: Command) -> Command {
 /// # Errors
 /// The command line is invalid, or asks for help or the version.
 pub fn parse(mut words: Vec<OsString>, variables: &[(OsString, OsString)]) -> Result<ArgMatches, clap::Error> {
-    let root = command();
+    let root = Cli::command();
+    let name = words.get(1).and_then(|name| root.find_subcommand(name)).map(|it| it.get_name().to_owned());
+    let root = apply_to(root, name);
     let Some(named) = words.get(1).and_then(|name| root.find_subcommand(name)).cloned() else {
         return root.try_get_matches_from(words);
     };

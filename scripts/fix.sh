@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The one script that rewrites sources: formats them and applies what clippy can mend by itself.
-# What remains is shown by scripts/check.sh.
+# What remains is shown by scripts/check.sh --full.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # shellcheck source=scripts/setup.sh

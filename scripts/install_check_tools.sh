@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Installs the tools without which scripts/check.sh skips a step. With --long, also those of scripts/check_long.sh.
+# Installs the tools without which scripts/check.sh --full skips a step. With --long, also those of
+# scripts/check_long.sh; with --quick, only the test runner.
 # Debian's packages are installed as root or through sudo; the others go into NoKV's cache directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-[[ $* == "" || $* == --long ]] || { echo "Usage: scripts/install_check_tools.sh [--long]" >&2 && exit 2; }
+[[ $* =~ ^(|--quick|--long)$ ]] || { echo "Usage: scripts/install_check_tools.sh [--quick | --long]" >&2 && exit 2; }
 # shellcheck source=scripts/setup.sh
 source scripts/setup.sh
 # shellcheck source=scripts/lib/redis.sh
@@ -21,8 +22,10 @@ from_conda() {
     ln -sf "../$1/bin/$1" "$NOKV_CACHE/tools/bin/$1"
 }
 
-# Without nextest the same tests run, one executable after the other. Debian has shellcheck too.
+# Without nextest the same tests run, one executable after the other.
 from_conda cargo-nextest "cargo-nextest=$NEXTEST" || true
+[[ $* != --quick ]] || exit 0
+# Debian has shellcheck too.
 from_conda shellcheck "shellcheck=$SHELLCHECK" || true
 
 # The Debian package of each program.

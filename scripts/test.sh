@@ -8,13 +8,15 @@ source scripts/lib/environment.sh
 
 usage() {
   cat <<'END'
-Usage: scripts/test.sh [--test NAME | --lib]... [--ignored] [--nocapture] [FILTER]...
+Usage: scripts/test.sh [--test NAME | --lib]... [--ignored] [--nocapture] [--skip TEXT]... [FILTER]...
   --test NAME  build and run only this test executable (CONTRIBUTING.md lists them)
   --lib        build and run only the unit tests
   --ignored    run the long tests instead of the others
   --nocapture  show the output of the tests
+  --skip TEXT  leave out the tests whose names contain this text
   FILTER       run the tests whose names contain one of these texts
 With cargo-nextest, which scripts/install_check_tools.sh installs, tests of all executables run side by side.
+Environment: NEXTEST_PROFILE=check ends a test after ten minutes, as scripts/check.sh does.
 END
 }
 
@@ -22,6 +24,7 @@ targets=() filters=() shown=()
 while (($# > 0)); do
   case $1 in
     --test) targets+=("$1" "${2:?--test needs a name}") && shift ;;
+    --skip) filters+=("$1" "${2:?--skip needs a text}") && shift ;;
     --lib) targets+=("$1") ;;
     -h | --help) usage && exit 0 ;;
     --nocapture) shown=("$1") ;;
@@ -45,6 +48,8 @@ if command -v cargo-nextest >/dev/null; then
   runner=(nextest run --config-file scripts/nextest.toml --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 2))}")
   runner+=("${shown[@]/--nocapture/--no-capture}")
 else
+  [[ ${NEXTEST_PROFILE:-} != check ]] ||
+    runner+=(--config "target.'cfg(all())'.runner = ['scripts/lib/end_hung_tests.sh', '600']")
   if ((${#filters[@]} > 0)); then
     # Unlike nextest, cargo succeeds if no test runs.
     listed=$(scripts/cargo.sh test "${selection[@]}" --list)

@@ -161,6 +161,21 @@ class Testing(Machine):
         self.hide("cargo-nextest")
         self.assertRegex(self.shell('"$0/test.sh" --nocapture').stdout, r"^test .* -- --nocapture$")
 
+    def test_without_nextest_a_hung_executable_is_ended_with_its_children(self):
+        # The output ends only when the child has closed it.
+        hung = self.program("hung", "printf 'test slow ... '; sleep 300 & wait")
+        done = self.shell(f'timeout 60 "$0/lib/end_hung_tests.sh" 1 {hung}')
+        self.assertEqual((done.returncode, done.stdout), (137, "test slow ... \n"))
+        self.assertIn("no test has ended for 1 seconds", done.stderr)
+        failed = self.shell('"$0/lib/end_hung_tests.sh" 60 sh -c "echo one; exit 101"')
+        self.assertEqual((failed.returncode, failed.stdout.split()), (101, ["one"]))
+
+    def test_a_quick_test_that_was_renamed_is_reported(self):
+        names = 'source "$0/lib/quick_tests.sh"; printf "%s\\n" "${QUICK_PROGRAM_TESTS[@]}"'
+        self.assertEqual(self.shell(f"{names} | check_program_filters").returncode, 0)
+        renamed = self.shell(f"{names} | sed s/^wire/protocol/ | check_program_filters")
+        self.assertEqual((renamed.returncode, renamed.stderr.split(";")[0]), (1, "no test matches wire::"))
+
     def test_an_old_go_is_skipped_and_a_new_one_can_fail(self):
         self.program("go", '[[ $1 == env ]] && echo "go$RELEASE"')
         self.program("column", "exit 127")

@@ -111,9 +111,12 @@ fn a_waiting_node_is_live_and_says_what_it_waits_for() {
     node.logs("waiting to join");
     site.says(0, "health", 0, "ok");
     assert_eq!(["/livez", "/health", "/readyz"].map(|path| get(&status, path).0), [200, 200, 503]);
-    for line in ["health --ready", "get k", "put k v", "cluster status"] {
-        site.says(0, &format!("{line} --timeout 2"), 1, "nokv cluster init");
-    }
+    std::thread::scope(|scope| {
+        for line in ["health --ready", "get k", "put k v", "cluster status"] {
+            let site = &site;
+            scope.spawn(move || site.says(0, &format!("{line} --timeout 2"), 1, "nokv cluster init"));
+        }
+    });
     site.says(0, "cluster init --cluster-name other --timeout 2", 1, "has --cluster-name \"\"");
     site.says(0, "cluster init --root-user ann", 1, "requires TLS");
     node.stop();

@@ -11,7 +11,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Node, get, until};
+use crate::harness::{Node, get, until, until_async};
 
 fn status_when(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let status = || node.json(&["backup", "log", "status", "--timeout", "60"]);
@@ -80,7 +80,7 @@ async fn the_log_has_every_commit_across_a_kill_and_garbage_collection() {
     assert_eq!(node.json(&["backup", "log", "start", "--flush-interval", "1s"])["start"], start, "it continues");
     assert_eq!(node.json(&["backup", "log", "stop"])["state"], "stopped");
     let now = client.timestamp().await.unwrap();
-    while client.collect_garbage(now).await.unwrap().safe_point < now {}
+    until_async("the hold ends", async || client.collect_garbage(now).await.unwrap().safe_point >= now).await;
     refused(&node, &format!("backup log start --from {start}"), "safe point");
     assert!(node.json(&["backup", "log", "start"])["start"].as_u64() > Some(now.0), "it leaves a gap");
 }
@@ -130,7 +130,7 @@ async fn a_log_backup_that_cannot_upload_holds_garbage_collection_only_up_to_its
     until("the lag is shown", || {
         Some(metric(&node, "checkpoint_lag_seconds")).filter(|&lag| lag < 5).map_or(Ok(()), Err)
     });
-    while client.collect_garbage(now).await.unwrap().safe_point < now {}
+    until_async("the hold ends", async || client.collect_garbage(now).await.unwrap().safe_point >= now).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

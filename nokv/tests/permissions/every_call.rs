@@ -228,20 +228,21 @@ impl Keys {
 
     /// A line for each value, lock and raw value, except those of [`OWN_KEY`].
     async fn state(&self) -> Vec<String> {
-        let (mut tikv, mut lines) = (TikvClient::new(self.channel.clone()), Vec::new());
+        let mut lines = Vec::new();
         // The targets, and the gateway's accounts.
         for (start, end) in [(&b"b"[..], &b"c"[..]), (b"\xffNK", b"\xffNL")] {
             let context = Some(Context { isolation_level: IsolationLevel::Rc.into(), ..self.context(start).await });
             let (start_key, end_key) = (Bytes::from(start), Bytes::from(end));
             let (version, limit) = (u64::MAX, 1_000);
-            let scan = ScanRequest { context, start_key, end_key, version, limit, ..Default::default() };
-            let values = tikv.kv_scan(scan.clone()).await.unwrap().into_inner();
-            let ScanRequest { context, start_key, end_key, .. } = scan;
-            let scan = ScanLockRequest { context, start_key, end_key, max_version: version, limit };
-            let locks = tikv.kv_scan_lock(scan.clone()).await.unwrap().into_inner();
-            let ScanLockRequest { context, start_key, end_key, .. } = scan;
-            let scan = RawScanRequest { context, start_key, end_key, limit, ..Default::default() };
-            let raw = tikv.raw_scan(scan).await.unwrap().into_inner();
+            let values = ScanRequest { context, start_key, end_key, version, limit, ..Default::default() };
+            let ScanRequest { context, start_key, end_key, .. } = values.clone();
+            let locks = ScanLockRequest { context, start_key, end_key, max_version: version, limit };
+            let ScanLockRequest { context, start_key, end_key, .. } = locks.clone();
+            let raw = RawScanRequest { context, start_key, end_key, limit, ..Default::default() };
+            let [mut first, mut second, mut third] = [(); 3].map(|()| TikvClient::new(self.channel.clone()));
+            let read = tokio::try_join!(first.kv_scan(values), second.kv_scan_lock(locks), third.raw_scan(raw));
+            let (values, locks, raw) = read.unwrap();
+            let (values, locks, raw) = (values.into_inner(), locks.into_inner(), raw.into_inner());
             assert_eq!([values.region_error, locks.region_error, raw.region_error], [None, None, None]);
             assert_eq!([values.error, locks.error], [None, None]);
             // The node renews the sweeper's lease by itself.

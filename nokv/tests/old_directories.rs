@@ -177,7 +177,8 @@ fn a_directory_of_release_0_4_keeps_its_data_jobs_and_history_across_the_upgrade
         for (kind, id) in [("backup", 3_085), ("restore", 4_110)] {
             node.until_job(kind, |job| job["id"] == id && job["state"] == "done");
         }
-        let status = node.until_healthy(&[]);
+        // The status warns of the old snapshot.
+        let status = node.json(&["cluster", "status"]);
         assert_eq!([&status["cluster_version"], &status["history"]["id"]], [version, "2188a46875efe553"]);
         until("the upgrade is finished", || node.run(&["cluster", "upgrade", "finish"]).1 == "cluster version: 0.5\n");
         ask(&node, &["put", "zebra", "last"]);

@@ -15,7 +15,7 @@ pub const LATER_COPY_OUTLASTS_HOLD: &str = "later_copy_outlasts_hold";
 pub const BACKUP_EXPIRES_WHILE_IDLE: &str = "backup_expires_while_idle";
 /// The prefix that is to be restored had no keys.
 pub const RESTORED_PREFIX_IS_EMPTY: &str = "restored_prefix_is_empty";
-/// A job was created after the faults, and paused because its caller had timed out.
+/// A job was created after its caller had timed out.
 pub const JOB_BEGINS_WITHOUT_CALLER: &str = "job_begins_without_caller";
 /// Old disks were declared while a lost store was still a member.
 pub const LOST_STORE_IS_MEMBER: &str = "lost_store_is_member";

@@ -1,7 +1,7 @@
 //! The search for a seed that finds a planted bug or hits a coverage mark.
 //!
-//! `sim/last_seeds.txt` has the seed at which each search last ended, and that seed runs first. An outdated line costs
-//! time, but changes no result. With `UPDATE_GOLDENFILES=1`, a search ignores its line and rewrites it.
+//! `sim/last_seeds.txt` has the seed at which each search last ended, and that seed runs first. An outdated line only
+//! costs time. With `UPDATE_GOLDENFILES=1`, a search ignores its line and rewrites it.
 
 use std::collections::BTreeMap;
 use std::fs::File;

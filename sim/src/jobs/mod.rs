@@ -142,10 +142,16 @@ impl Story {
 
     /// A request whose caller has timed out may still be checking the location, and then create its job.
     async fn await_late_jobs(&self) {
-        let newest = records(&self.world).map(|state| state.jobs().map(|job| job.id).max());
-        if is_arranged(JOB_BEGINS_WITHOUT_CALLER) {
-            // The caller leaves while the backup is still being copied.
-            let _ = timeout(self.world.random().millis(20, 150), self.operator.back_up(Default::default(), None)).await;
+        let newest_job = || records(&self.world).map(|state| state.jobs().map(|job| job.id).max());
+        let mut newest = newest_job();
+        // Each caller waits a little longer, until one times out just before its job is created.
+        for ms in (1..200).filter(|_| is_arranged(JOB_BEGINS_WITHOUT_CALLER)) {
+            let _ = timeout(Duration::from_millis(ms), self.operator.back_up(Default::default(), None)).await;
+            newest = newest_job();
+            sleep(Duration::from_millis(20)).await;
+            if !self.operator.unfinished(Kind::Backup).is_empty() {
+                break;
+            }
         }
         sleep(Duration::from_secs(5)).await;
         let backups = self.operator.unfinished(Kind::Backup);

@@ -38,7 +38,7 @@ const PLOTS: [&[Cue]; 11] = [
     &[Cue::First("nokv backup schedule"), REST, WRITE, REST, Cue::First("damage a backup file")],
 ];
 
-/// The plots that lead to a coverage mark. While the mark is arranged, a run has no other steps.
+/// The plots that lead to a coverage mark. While the mark is arranged, a run repeats its plot.
 const ARRANGED: [(&str, &[Cue]); 3] = [
     (BACKUP_EXPIRES_WHILE_IDLE, &[Cue::First("nokv backup schedule"), REST, REST, REST, REST, REST, REST, REST, REST]),
     (LOST_STORE_IS_MEMBER, &[Cue::First("nokv recover"), STORES, STORES]),

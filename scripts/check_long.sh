@@ -131,10 +131,7 @@ run() {
       ;;
     http-suite) scripts/http_suite.sh ;;
     compat-tls) scripts/compat.sh --secure ;;
-    upgrade)
-      old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" &&
-        scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" --no-restore
-      ;;
+    upgrade) old=$(previous_release) && scripts/scenarios/upgrade.sh "$old" "$NOKV_BIN" ;;
     *) "scripts/scenarios/$1.sh" ;;
   esac
 }

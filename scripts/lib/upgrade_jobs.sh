@@ -61,12 +61,11 @@ jobs_begin() {
   jobs_check
 }
 
-# Release 0.3 holds the other jobs back while a restore is unfinished. Otherwise each must pass the present.
+# Each job must pass the present, even while the restore is unfinished.
 jobs_check() {
   if [[ -n $HIDDEN_FILE ]]; then
     primary restore --status | grep unfinished || fail "the restore is not unfinished"
     ! primary get copy/0 --timeout 1 >/dev/null 2>&1 || fail "the keys of the restore are open"
-    return
   fi
   mark_moment
   eventually has_reached "$MOMENT" last_backup primary backup schedule show

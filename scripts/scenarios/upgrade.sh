@@ -11,7 +11,7 @@ usage() {
 Usage: scripts/scenarios/upgrade.sh OLD NEW [--seconds N] [--no-restore] [--workdir DIR]
   OLD, NEW        the nokv binaries of the previous release and of the new one
   --seconds N     duration of the load for each of the ten steps (default: 10)
-  --no-restore    leave out the unfinished restore; the other jobs must then advance after every step
+  --no-restore    leave out the unfinished restore
   --workdir DIR   new or empty (default: a new one under artifacts/upgrade)
 Needs jq. Environment: with NOKV_BIN=FILE nothing is built; the load is examples/recovery_load beside that file.
 END

@@ -171,7 +171,7 @@ against_redis() {
 
 # A failing seed prints the command that replays it. The tests of the simulator run the lower seeds of these families.
 simulated_seeds() {
-  local simulator=(nice -n 5 "$BUILT/nokv-sim" --jobs 2)
+  local simulator=(timeout --foreground --verbose 30m nice -n 5 "$BUILT/nokv-sim" --jobs 2)
   "${simulator[@]}" --seeds 0..360
   "${simulator[@]}" --seeds 200..228 --scenarios sites --seconds 3
   "${simulator[@]}" --seeds 200..224 --scenarios jobs --seconds 8

@@ -161,14 +161,20 @@ class Testing(Machine):
         self.hide("cargo-nextest")
         self.assertRegex(self.shell('"$0/test.sh" --nocapture').stdout, r"^test .* -- --nocapture$")
 
-    def test_without_nextest_a_hung_executable_is_ended_with_its_children(self):
-        # The output ends only when the child has closed it.
-        hung = self.program("hung", "printf 'test slow ... '; sleep 300 & wait")
-        done = self.shell(f'timeout 60 "$0/lib/end_hung_tests.sh" 1 {hung}')
-        self.assertEqual((done.returncode, done.stdout), (137, "test slow ... \n"))
-        self.assertIn("no test has ended for 1 seconds", done.stderr)
-        failed = self.shell('"$0/lib/end_hung_tests.sh" 60 sh -c "echo one; exit 101"')
-        self.assertEqual((failed.returncode, failed.stdout.split()), (101, ["one"]))
+    def test_without_nextest_a_hung_executable_is_ended_with_its_descendants(self):
+        # The output ends only when the sleeping process has closed it.
+        hung = self.program("hung", "printf 'test slow ... '; sh -c 'sleep 300; true' & wait")
+        done = self.shell(f'"$0/lib/end_hung_tests.sh" 1 {hung} 2>&1 | timeout 60 cat; exit "${{PIPESTATUS[0]}}"')
+        self.assertEqual(done.returncode, 124)
+        self.assertIn("test slow ... test: no test has ended for 1 seconds", done.stdout)
+        leaking = self.shell('"$0/lib/end_hung_tests.sh" 60 sh -c "sleep 300 & echo one; exit 101"')
+        self.assertEqual((leaking.returncode, leaking.stdout, leaking.stderr), (101, "one\n", ""))
+
+    def test_without_nextest_only_the_checks_end_hung_executables(self):
+        self.program("cargo", 'echo "$*"')
+        self.hide("cargo-nextest")
+        printed = [self.shell('"$0/test.sh"', NEXTEST_PROFILE=it).stdout for it in ["check", ""]]
+        self.assertEqual(["end_hung_tests.sh" in it for it in printed], [True, False])
 
     def test_a_quick_test_that_was_renamed_is_reported(self):
         names = 'source "$0/lib/quick_tests.sh"; printf "%s\\n" "${QUICK_PROGRAM_TESTS[@]}"'

@@ -129,7 +129,7 @@ documentation() {
 }
 
 # The tests and clippy enable all features, among them the failpoints. A release has none of those.
-default_features() { scripts/cargo.sh check --quiet --locked --package nokv; }
+default_features() { CARGO_INCREMENTAL=0 scripts/cargo.sh check --quiet --locked --package nokv; }
 
 # Runs scripts/test.sh, and adds the times of its tests to $TIMES, the slowest first.
 tests() {

@@ -45,7 +45,7 @@ source scripts/setup.sh
 runner=(test) selection=(--workspace --all-features --locked --no-fail-fast "${targets[@]:---tests}" -- "${filters[@]}")
 if command -v cargo-nextest >/dev/null; then
   # Tests of processes mostly wait.
-  runner=(nextest run --config-file scripts/nextest.toml --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 2))}")
+  runner=(nextest run --config-file scripts/nextest.toml --test-threads "${NEXTEST_TEST_THREADS:-$(($(nproc) + 3))}")
   runner+=("${shown[@]/--nocapture/--no-capture}")
 else
   [[ ${NEXTEST_PROFILE:-} != check ]] ||

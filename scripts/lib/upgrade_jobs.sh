@@ -49,14 +49,17 @@ jobs_begin() {
   local key source="$WORKDIR/backups/source"
   jobs_use "$OLD"
   for ((key = 0; key < RESTORED_KEYS; key++)); do primary put "from/$key" "value-$key" >/dev/null; done
+  eventually primary regions --json
+  primary region split "$(jq '.[0].id' "$WORKDIR/answer")" from/5 >/dev/null
   primary backup create --location "file://$source"
   primary backup log start --flush-interval 2s
   primary backup schedule set --every 15s --full-every 1h --keep 2h
   jobs_check
   ((WITH_RESTORE)) || return 0
-  # A new placement leader continues a restore, so only a missing file keeps it unfinished.
-  HIDDEN_FILE=$(find "$source" -path '*/data/*' -type f -print -quit)
-  mv "$HIDDEN_FILE" "$WORKDIR/hidden"
+  # A new placement leader continues a restore, so only a damaged file keeps it unfinished. The checks before a restore
+  # compare the size of each file, and read the first file.
+  HIDDEN_FILE=$(find "$source" -path '*/data/*' -type f | sort | tail -n 1)
+  mv "$HIDDEN_FILE" "$WORKDIR/hidden" && truncate --reference="$WORKDIR/hidden" "$HIDDEN_FILE"
   ! primary restore "file://$source" --prefix from/ --as copy/ 2>&1 || fail "the restore did not need its file"
   jobs_check
 }

@@ -12,14 +12,19 @@
 //! That is right as long as only such writes, which may be done twice, lie in between: so any other write to
 //! [`Cf::Raft`] takes all deferred writes along, in its own batch.
 
-use crate::raft_keys::is_apply_state_key;
+use crate::raft_keys::apply_state_group;
 use crate::{Cf, WriteOp};
+
+/// A longer apply state is not deferred. Those of the raftstore have 33 bytes.
+pub(crate) const APPLY_STATE_BYTES_MAX: usize = 39;
 
 impl WriteOp<'_> {
     /// True if the engine may write this to disk later.
     pub(crate) fn may_wait(&self) -> bool {
         match self {
-            WriteOp::Put { cf: Cf::Raft, key, .. } => is_apply_state_key(key),
+            WriteOp::Put { cf: Cf::Raft, key, value } => {
+                apply_state_group(key).is_some() && value.len() <= APPLY_STATE_BYTES_MAX
+            }
             WriteOp::Put { cf, .. } | WriteOp::Delete { cf, .. } | WriteOp::DeleteRange { cf, .. } => *cf == Cf::Lock,
         }
     }

@@ -122,9 +122,9 @@ pub fn apply_state_key(group: u64) -> [u8; GROUP_KEY_BYTES] {
     group_key(APPLY_STATE, group)
 }
 
-/// True if `key` is that of the apply state of some region.
-pub(crate) fn is_apply_state_key(key: &[u8]) -> bool {
-    key.len() == GROUP_KEY_BYTES && key.first() == Some(&APPLY_STATE)
+/// The region whose apply state has this key; `None` for any other key.
+pub(crate) fn apply_state_group(key: &[u8]) -> Option<u64> {
+    key.strip_prefix(&[APPLY_STATE])?.try_into().ok().map(u64::from_be_bytes)
 }
 
 /// The key of the last safe point that region `group` has received.

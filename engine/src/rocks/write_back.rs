@@ -14,11 +14,14 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use imbl::OrdMap;
 use rocksdb::ReadOptions;
 
 use super::engine::Shared;
 use super::error::from_rocks;
+use crate::deferred::APPLY_STATE_BYTES_MAX;
 use crate::memory::{Table, keys_within};
+use crate::raft_keys::{apply_state_group, apply_state_key};
 use crate::{Cf, KeyRange, Result, WriteOp};
 
 /// Bytes of batches after which deferred writes go to RocksDB: so much of the raft log is applied once more after a
@@ -36,8 +39,27 @@ pub(super) struct WriteBackBuffer {
     /// All locks; `None`: RocksDB alone has them.
     locks: Option<Table>,
     lock_bytes: usize,
-    /// The apply states that RocksDB does not have yet.
-    applied: Table,
+    /// The apply states that RocksDB does not have yet, by region.
+    applied: OrdMap<u64, ApplyState>,
+}
+
+/// An apply state without pointers. Every batch copies nodes of the map, and need not touch reference counts for that.
+#[derive(Clone, Copy, Debug)]
+struct ApplyState {
+    len: u8,
+    bytes: [u8; APPLY_STATE_BYTES_MAX],
+}
+
+impl ApplyState {
+    fn new(value: &[u8]) -> Option<Self> {
+        let mut state = Self { len: u8::try_from(value.len()).ok()?, bytes: [0; APPLY_STATE_BYTES_MAX] };
+        state.bytes.get_mut(..value.len())?.copy_from_slice(value);
+        Some(state)
+    }
+
+    fn value(&self) -> &[u8] {
+        self.bytes.split_at(self.len.into()).0
+    }
 }
 
 /// Write-back buffers, and the sequence numbers of RocksDB that go with them.
@@ -66,7 +88,7 @@ impl WriteBackBuffer {
     pub(super) fn get(&self, cf: Cf, key: &[u8]) -> Option<Option<Bytes>> {
         match cf {
             Cf::Lock => self.locks.as_ref().map(|locks| locks.get(key).cloned()),
-            Cf::Raft => self.applied.get(key).cloned().map(Some),
+            Cf::Raft => Some(Some(Bytes::copy_from_slice(self.applied.get(&apply_state_group(key)?)?.value()))),
             Cf::Default | Cf::Write | Cf::Raw | Cf::RawV2 => None,
         }
     }
@@ -78,21 +100,25 @@ impl WriteBackBuffer {
 
     /// True if there are apply states within `range` that RocksDB does not have yet.
     pub(super) fn has_applied(&self, range: KeyRange<'_>) -> bool {
-        (range.end.is_empty() || range.start < range.end)
-            && self.applied.range::<_, [u8]>(range.bounds()).next().is_some()
+        self.applied.keys().any(|group| range.contains(&apply_state_key(*group)))
     }
 
     /// Applies an operation to the buffer; false: it belongs to RocksDB. Too much may be noted in `waiting`, never too
     /// little, so that it need not be taken back if the write is refused.
     pub(super) fn take(&mut self, op: &WriteOp<'_>, waiting: &mut Waiting) -> bool {
         match op {
-            WriteOp::Put { cf: Cf::Raft, key, value } if op.may_wait() => {
-                self.applied.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            WriteOp::Put { cf: Cf::Raft, key, value }
+                if let Some((group, state)) = apply_state_group(key).zip(ApplyState::new(value)) =>
+            {
+                self.applied.insert(group, state);
                 return true;
             }
-            WriteOp::Delete { cf: Cf::Raft, key } => drop(self.applied.remove(*key)),
+            WriteOp::Put { cf: Cf::Raft, key, .. } | WriteOp::Delete { cf: Cf::Raft, key } => {
+                apply_state_group(key).map(|group| self.applied.remove(&group));
+            }
             WriteOp::DeleteRange { cf: Cf::Raft, start, end } => {
-                keys_within(&self.applied, start, end).iter().for_each(|key| drop(self.applied.remove(key)));
+                let is_kept = |(group, _): &(u64, _)| !(*start..*end).contains(&apply_state_key(*group).as_slice());
+                self.applied = std::mem::take(&mut self.applied).into_iter().filter(is_kept).collect();
             }
             WriteOp::Put { cf: Cf::Lock, key, value } => self.put_lock(key, value, waiting),
             WriteOp::Delete { cf: Cf::Lock, key } => self.delete_lock(key, waiting),
@@ -136,8 +162,8 @@ impl WriteBackBuffer {
                 None => {}
             }
         }
-        for (key, value) in &std::mem::take(&mut self.applied) {
-            batch.put_cf(raft, key, value);
+        for (group, state) in &std::mem::take(&mut self.applied) {
+            batch.put_cf(raft, apply_state_key(*group), state.value());
         }
         if self.lock_bytes > LOCK_BYTES_MAX {
             (self.locks, self.lock_bytes) = (None, 0);
@@ -180,6 +206,7 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
+    use super::{APPLY_STATE_BYTES_MAX, apply_state_key};
     use crate::{Cf, Engine, ReadView, RocksEngine, RocksOptions, WriteBatch};
 
     fn open() -> (tempfile::TempDir, RocksEngine) {
@@ -212,6 +239,21 @@ mod tests {
         assert_eq!(sequence_number(), before + 1, "there is nothing to write");
         write(&engine, true, |batch| batch.put(Cf::Lock, b"key", b"lock"));
         assert_eq!(sequence_number(), before + 2, "a sync holds for locks, too");
+    }
+
+    #[test]
+    fn the_last_write_of_an_apply_state_counts_whatever_its_size() {
+        let ((_directory, engine), key) = (open(), apply_state_key(7));
+        for bytes in [33, 0, 100, APPLY_STATE_BYTES_MAX, APPLY_STATE_BYTES_MAX + 1, 1] {
+            write(&engine, false, |batch| batch.put(Cf::Raft, &key, &vec![7; bytes]));
+            assert_eq!(engine.get(Cf::Raft, &key).unwrap().unwrap(), vec![7; bytes]);
+        }
+        write(&engine, false, |batch| {
+            batch.put(Cf::Raft, &apply_state_key(8), b"stays");
+            batch.delete_range(Cf::Raft, &key, &apply_state_key(8));
+        });
+        assert_eq!(engine.get(Cf::Raft, &key).unwrap(), None);
+        assert_eq!(engine.get(Cf::Raft, &apply_state_key(8)).unwrap().unwrap(), b"stays".as_slice());
     }
 
     #[test]

@@ -4,13 +4,12 @@
 //! RocksDB waits by itself for space where a compaction has found none, and lets its writers wait meanwhile, without an
 //! end. A node that stands so would go on leading and answer nobody: it stops instead.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nokv_engine::{RocksEngine, RocksStatistics};
 use nokv_raftstore::Raftstore;
 use nokv_server::disk_space::{RESERVE_BYTES_MIN, default_reserve, disk_space};
-use nokv_server::pd_client::StoreMachine;
 use slog::{Logger, info, warn};
 use tokio::time::sleep;
 
@@ -25,14 +24,8 @@ const HELD_LOOKS_MAX: u32 = 10;
 pub(super) struct Reserve(pub(super) Option<u64>);
 
 impl Reserve {
-    fn deduct(&self, (disk_bytes, free_bytes): (u64, u64)) -> (u64, u64) {
+    pub(super) fn deduct(&self, (disk_bytes, free_bytes): (u64, u64)) -> (u64, u64) {
         (disk_bytes, free_bytes.saturating_sub(self.0.unwrap_or(0).saturating_sub(default_reserve(disk_bytes))))
-    }
-}
-
-impl StoreMachine<RocksEngine> for Reserve {
-    fn disk_space(&self, workdir: &Path) -> (u64, u64) {
-        self.deduct(disk_space(workdir))
     }
 }
 

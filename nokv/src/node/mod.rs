@@ -28,6 +28,7 @@
 //! | `recover_placement.rs` | placement on a stopped node, after the loss of its majority |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
+//! | `cpu_load.rs`, `store_machine.rs` | how busy its threads and cores are; what heartbeats say of CPU and disk |
 //! | `diagnostics/` | what it reports to `nokv doctor` |
 //! | `memory/` | `--memory-limit` |
 //! | `reclaim.rs` | space of what was deleted comes back |
@@ -55,6 +56,7 @@ pub(crate) mod auth_file;
 pub(crate) mod backup_args;
 pub(crate) mod certificates;
 pub(crate) mod consistency;
+mod cpu_load;
 mod dashboard;
 pub(crate) mod diagnostics;
 mod disk;
@@ -90,6 +92,7 @@ pub(crate) mod statistics;
 mod status;
 mod stop;
 mod store_client;
+mod store_machine;
 mod store_settings;
 mod tasks;
 

@@ -390,7 +390,7 @@ fn store_half(
         book: disk.book.clone(),
         addresses: disk.addresses.clone(),
         followers,
-        machine: Box::new(super::disk_watch::Reserve(options.disk_reserve_bytes)),
+        machine: Box::new(super::store_machine::ThisMachine::new(options.disk_reserve_bytes)),
         stall: stall.clone(),
         stopping,
         auto_split: options.auto_split,

@@ -1,5 +1,5 @@
 //! Load balancing: of a store that has more than its share, a busy region's leader goes to a follower, or its peer to
-//! another store; a region that alone is too much for any is split.
+//! another store; a region that alone is too much for any is split, if a part can then use another store's spare CPU.
 //!
 //! [`Flow`](crate::regions::Flow) defines the cost of a region to each store: reads cost the leader alone, writes every
 //! peer.
@@ -155,7 +155,8 @@ impl Scheduler {
         let is_worth_it = exceeds(here, mean, SPLIT_EXCESS_PERCENT) && !self.unsplit.contains_key(&info.id());
         // Wherever it went, that store would be the next one with too much. Whether it has a key at which a split would
         // help, its leader knows.
-        let splits = leads && cost > mean / 2 && is_worth_it;
+        let could_take_part = |to: StoreId| look.heartbeats.may_lead(to) && look.heartbeats.gains_cpu(from, to);
+        let splits = leads && cost > mean / 2 && is_worth_it && look.up().into_iter().any(could_take_part);
         let reason = || {
             let (cost, mean) = (cost >> 10, mean >> 10);
             format!("{}, a load of {cost} KiB/s against a store average of {mean}", info.flow)

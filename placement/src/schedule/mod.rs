@@ -64,7 +64,7 @@ pub use shards::ShardedSpace;
 #[doc(hidden)]
 pub use space::space_failpoints;
 pub use step::{NextStep, OperatorStep, Step};
-pub use stores::{Condition, StoreReport};
+pub use stores::{Condition, CpuReport, StoreReport};
 pub use tick::{PLAN_ALL_LOST, Tick};
 
 use asked::Groups;

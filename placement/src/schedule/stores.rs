@@ -24,6 +24,10 @@ const SLOW_SYNC_MS: u64 = 50;
 const SLOW_FACTOR: u64 = 4;
 /// Age up to which another store's heartbeat is compared with, in milliseconds.
 const COMPARED_MS: u64 = 60_000;
+/// A thread is saturated if it is busy for this share of the time.
+const SATURATED_PERCENT: u64 = 60;
+/// A machine has spare CPU if this share of one core is idle.
+const SPARE_PERCENT: u64 = 75;
 
 /// Heartbeat of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,6 +64,27 @@ impl StoreReport {
     }
 }
 
+/// CPU figures of a store's heartbeat, in percent of one core. Each is the lowest of the past few seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CpuReport {
+    /// Time for which the busiest thread that serves requests was running or waiting for a core.
+    pub busiest_thread_percent: u64,
+    /// Idle time of all cores of its machine.
+    pub idle_percent: u64,
+}
+
+impl CpuReport {
+    /// The report of these figures.
+    pub fn new(busiest_thread_percent: u64, idle_percent: u64) -> Self {
+        Self { busiest_thread_percent, idle_percent }
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.busiest_thread_percent >= SATURATED_PERCENT
+    }
+}
+
 /// Why a store should lead nothing, from the mildest reason to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Unfit {
@@ -90,11 +115,12 @@ pub(super) struct Heartbeats {
     began_ms: u64,
     heard: BTreeMap<StoreId, (u64, StoreReport)>,
     slow: BTreeSet<StoreId>,
+    cpus: BTreeMap<StoreId, CpuReport>,
 }
 
 impl Heartbeats {
     pub(super) fn new(began_ms: u64) -> Self {
-        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new() }
+        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new(), cpus: BTreeMap::new() }
     }
 
     pub(super) fn heartbeat_age_ms(&self, store: StoreId, now_ms: u64) -> u64 {
@@ -123,6 +149,15 @@ impl Heartbeats {
         let needed = u128::from(report.capacity_bytes) * u128::from(settings.free_permille_min) / 1_000;
         let needed = needed.min(settings.free_bytes_enough.into());
         !report.busy && !report.stopping && !report.is_full() && u128::from(report.available_bytes) >= needed
+    }
+
+    /// True if work that moves from one store to the other leaves a saturated thread for spare CPU. That is assumed of
+    /// a store that reports no CPU figures, such as one of release 0.4.
+    pub(super) fn gains_cpu(&self, from: StoreId, to: StoreId) -> bool {
+        let has_spare = |cpu: &CpuReport| !cpu.is_saturated() && cpu.idle_percent >= SPARE_PERCENT;
+        from != to
+            && self.cpus.get(&from).is_none_or(CpuReport::is_saturated)
+            && self.cpus.get(&to).is_none_or(has_spare)
     }
 
     /// True if it may be given leaders.
@@ -159,6 +194,15 @@ impl Scheduler {
     /// Records a store's heartbeat.
     pub fn on_store(&mut self, store: StoreId, report: StoreReport, now_ms: u64) {
         Arc::make_mut(&mut self.heartbeats).record(store, report, now_ms);
+    }
+
+    /// Records the CPU figures of a store's heartbeat, or that it has none.
+    pub fn on_store_cpu(&mut self, store: StoreId, cpu: Option<CpuReport>) {
+        let cpus = &mut Arc::make_mut(&mut self.heartbeats).cpus;
+        match cpu {
+            Some(cpu) => cpus.insert(store, cpu),
+            None => cpus.remove(&store),
+        };
     }
 
     /// If a store's disk is much slower than those of most others: the least duration of its syncs, in milliseconds.

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use nokv_engine::{Engine as _, WriteBatch};
 use nokv_placement::regions::{DownPeer, Flow, Report};
-use nokv_placement::schedule::{NextStep, OperatorStep, StoreReport};
+use nokv_placement::schedule::{CpuReport, NextStep, OperatorStep, StoreReport};
 use nokv_placement::state::{Command, Reply, Settings};
 use nokv_proto::metapb::{Peer, PeerRole, Region, Store};
 use nokv_raftstore::{PeerId, RegionId, StoreId};
@@ -144,6 +144,9 @@ impl World {
             slow_score: arguments.number("slow")?,
         };
         self.scheduler.on_store(store, report, self.now_ms);
+        let has_cpu = arguments.has("thread");
+        let cpu = CpuReport::new(arguments.number("thread")?, arguments.number("idle")?);
+        self.scheduler.on_store_cpu(store, has_cpu.then_some(cpu));
         Ok(String::new())
     }
 

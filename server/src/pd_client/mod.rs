@@ -9,7 +9,7 @@
 //!
 //! * `reporter.rs`: the heartbeats. `loads.rs`: the load in them, and which regions are sampled.
 //! * `own_health.rs`: the health in them; `followers.rs`: that of other stores; `shutdown_notice.rs`: the last one.
-//! * `sync_times.rs`: how slow the disk is.
+//! * `sync_times.rs`: how slow the disk is. `cpu_usages.rs`: how busy the CPU is.
 //! * `operator_steps.rs`: steps of operators, executed on the regions here. `step_runner.rs`: when, and their reports.
 //! * `addresses.rs`: the other stores' addresses, kept on disk.
 //! * `version.rs`: the cluster version in the responses.
@@ -23,6 +23,7 @@
 mod addresses;
 mod agreed;
 mod copies;
+pub(crate) mod cpu_usages;
 mod followers;
 mod ids;
 mod loads;

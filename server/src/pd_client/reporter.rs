@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::future::BoxFuture;
 use nokv_client::{PlacementLeader, PlacementLink};
 use nokv_engine::Engine;
+use nokv_placement::schedule::CpuReport;
 use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::metapb::{Peer, Region, Store};
 use nokv_proto::pdpb::pd_client::PdClient;
@@ -35,6 +36,7 @@ use tonic::{Code, Request, Status, Streaming};
 
 use super::addresses::{KeptAddresses, stores_digest};
 use super::copies::{find_copy, is_a_copy};
+use super::cpu_usages;
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
 use super::receipt::Receipt;
@@ -95,6 +97,11 @@ pub trait StoreMachine<E: Engine>: Send + Sync {
     /// The size of its disk and the free part, in bytes.
     fn disk_space(&self, workdir: &Path) -> (u64, u64) {
         disk_space(workdir)
+    }
+
+    /// Its CPU figures, if they are known. It is called for each heartbeat.
+    fn cpu(&self) -> Option<CpuReport> {
+        None
     }
 
     /// Executes an operator step.
@@ -406,6 +413,7 @@ impl<E: Engine> Reporter<E> {
         if self.receipt.check.admit().is_err() {
             stats.slow_score = SCORE_STALLED;
         }
+        stats.cpu_usages = self.machine.cpu().map(cpu_usages::encode).unwrap_or_default();
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
         let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??;

@@ -47,6 +47,7 @@ impl<E: Engine> Placement<E> {
             let known = record.map(|record| record.store.node_state());
             if known.is_some() {
                 leader.scheduler.on_store(id, report, now_ms);
+                leader.scheduler.on_store_cpu(id, crate::pd_client::cpu_usages::decode(&stats.cpu_usages));
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
                 self.inner.health.lock().on_stray_regions(id, stats.nokv_stray_regions);

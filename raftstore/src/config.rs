@@ -28,14 +28,16 @@ pub struct Config {
     /// where many clients write, many save waiting where the network is slow: where a commit takes 1 ms or more, a
     /// lower limit rises with that time, up to 16. Default 256: practically none waits.
     pub entries_under_way_max: u64,
-    /// Time from the beginning of one synced iteration of a raft loop to that of the next where many regions write, so
-    /// that more of them share it. Saves CPU, costs waiting. Default 0.
+    /// Longest time for which proposals wait for the commit of the raft loop's previous batch, so that they share the
+    /// next sync. They wait only behind a batch of several regions with round trips below 1 ms. Saves CPU, costs
+    /// latency. Default 0.
     pub sync_interval: Duration,
     /// Time for which entries may be kept from followers that no majority needs, and followers may take to apply what
     /// is committed, so that several entries share a message and a write. Saves CPU and disks where many clients write;
     /// costs waiting where a needed follower fails, or for reads from replicas. Default 0.
     pub follower_lag_max: Duration,
-    /// Fewest writes in an entry that is kept from followers: with fewer, CPU is not what they wait for. Default 2.
+    /// Fewest writes in an iteration of a raft loop, over all regions, for followers to be deferred: with fewer, CPU is
+    /// not what the writes wait for. Default 2.
     pub defer_batch_size_min: usize,
     /// Largest raft append message in bytes (one entry may exceed it). Default 1 MiB.
     pub message_bytes_max: u64,

@@ -32,6 +32,11 @@ impl Lease {
         self.appended.push_back((index, now));
     }
 
+    /// Time at which the first append that ends after `index` was sent, unless it is known to be committed.
+    pub(crate) fn first_sent_after(&self, index: u64) -> Option<MonotonicTime> {
+        self.appended.iter().find(|(last, _)| *last > index).map(|(_, sent)| *sent)
+    }
+
     /// A quorum holds everything up to `committed`: the lease runs from the last append that this covers.
     pub fn committed(&mut self, committed: u64, length: Duration) {
         while let Some(&(index, when)) = self.appended.front() {

@@ -21,6 +21,7 @@
 //! | [`handle`] | what the node holds: views, proposals, status |
 //! | [`read_delegate`] | what request threads know of a region; who may read now |
 //! | `new_leaders.rs` | the regions that this store has just come to lead |
+//! | `leadership.rs` | a term and a version of a region, and the earlier one that it continues through splits |
 //! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
 //! | `write_times` | how long a write waited for the disk and for apply |
 //! | `pipelined` | a write that rests on earlier ones which are not applied yet |
@@ -37,6 +38,7 @@
 //! | `admission` | which replicas a store may come to hold |
 //! | `strays` | replicas that have lost touch with their groups; with `peer/stray.rs` |
 //! | `store/` | a loop and its peers in three steps; `arrivals`, `changes`, `snapshots`, `merges`, `liveness`, `send` |
+//! | `store/pacing.rs`, `store/deferral.rs` | what a loop's regions share: the batch in flight, deferred followers |
 //! | `apply/dispatcher.rs` | what a raft loop applies inline, and what its apply loop does |
 //! | `apply/action.rs` | what the apply loop does beside writing batches, and a start does again |
 //! | `apply/observer.rs` | passes applied writes to change feeds, without waiting for them |
@@ -91,6 +93,7 @@ pub mod ident;
 mod idle;
 pub mod inbox;
 pub mod key_sample;
+mod leadership;
 pub mod lease;
 pub mod log_cache;
 mod log_sizes;
@@ -142,6 +145,8 @@ pub use error::{RegionError, StoreError};
 pub use handle::{LeaderRegion, Raftstore, RegionView};
 pub use ident::StoreIdent;
 pub use inbox::StoreInbox;
+#[doc(hidden)]
+pub use leadership::Leadership;
 pub use merge::MergeRequest;
 /// Ids in this crate's calls.
 pub use nokv_transport::{PeerId, RegionId, StoreId};

@@ -45,7 +45,7 @@ pub(crate) struct WakeOnDrop<'a> {
 impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
         let is_full = || self.delegate.as_ref().is_some_and(|delegate| delegate.is_pipeline_full());
-        self.mailbox.wake_unless(|| is_full() || self.mailbox.postpone_wake());
+        self.mailbox.wake_unless(|| is_full() || self.mailbox.is_paced() || self.mailbox.postpone_wake());
     }
 }
 
@@ -75,6 +75,9 @@ impl Mailboxes {
 
     /// The number of that loop. Retired replicas count, too.
     pub(crate) fn slot_of(&self, region: RegionId) -> usize {
+        if self.by_loop.len() == 1 {
+            return 0;
+        }
         let slot = self.delegates.table().read().delegates.get(&region).map(|delegate| delegate.slot());
         slot.unwrap_or_else(|| home_loop(region, self.by_loop.len()))
     }
@@ -92,7 +95,7 @@ impl Mailboxes {
         self.jobs.lock().remove(&slot).unwrap_or_default()
     }
 
-    fn of_loop(&self, slot: usize) -> &Mailbox {
+    pub(crate) fn of_loop(&self, slot: usize) -> &Mailbox {
         self.by_loop.get(slot).expect("a store has at least one raft loop, as Config::check demands")
     }
 

@@ -2,7 +2,7 @@
 //! It holds them in order; from outside it takes a bounded number, from inside all.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
@@ -106,6 +106,8 @@ pub struct Mailbox {
     waker: Arc<Waker>,
     waiting: Arc<AtomicUsize>,
     waiting_max: usize,
+    /// Proposals wait for the batch in flight, whose end wakes the loop.
+    is_paced: Arc<AtomicBool>,
 }
 
 /// The receiving end.
@@ -120,7 +122,8 @@ pub struct MailboxReceiver {
 pub fn mailbox(waiting_max: usize) -> (Mailbox, MailboxReceiver) {
     let (sender, receiver) = crossbeam_channel::unbounded();
     let (waker, waiting) = (Arc::new(Waker::default()), Arc::new(AtomicUsize::new(0)));
-    let mailbox = Mailbox { sender, waker: waker.clone(), waiting: waiting.clone(), waiting_max };
+    let mailbox =
+        Mailbox { sender, waker: waker.clone(), waiting: waiting.clone(), waiting_max, is_paced: Arc::default() };
     (mailbox, MailboxReceiver { receiver, waker, waiting })
 }
 
@@ -147,6 +150,15 @@ impl Mailbox {
         if !can_wait() {
             self.waker.wake();
         }
+    }
+
+    /// Set by the loop, which looks at its mailbox again before it sleeps.
+    pub(crate) fn set_paced(&self, is_paced: bool) {
+        self.is_paced.store(is_paced, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_paced(&self) -> bool {
+        self.is_paced.load(Ordering::SeqCst)
     }
 
     /// Leaves the wake-up for a proposal to this thread's burst. False if there is none.

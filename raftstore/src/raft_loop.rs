@@ -1,6 +1,5 @@
 //! A raft loop's thread. Each iteration takes everything that has arrived, writes all regions' logs with one sync, and
-//! sends what had to wait for it. Whatever arrives during the sync belongs to the next iteration: it batches without
-//! ever waiting to.
+//! sends what had to wait for it. Whatever arrives during the sync belongs to the next iteration.
 
 use std::sync::Arc;
 
@@ -19,9 +18,6 @@ use crate::{Clock, StoreError};
 
 /// Most messages taken in by one iteration: bounds the time between two syncs.
 const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
-
-/// Regions that make a sync worth waiting for: fewer have nobody to share it with.
-const REGIONS_MANY: usize = 3;
 
 /// Parts of a raft loop.
 #[derive(Debug)]
@@ -59,18 +55,11 @@ impl<E: Engine> RaftLoop<E> {
         self.mailbox.connect_waker(self.poller.as_ref());
         let mut batch = ReadyBatch::default();
         while self.take_in()? {
-            let now = self.clock.now();
-            self.store.collect(now, &mut batch)?;
-            let is_shared = batch.sync && batch.readies.len() >= REGIONS_MANY;
+            self.store.collect(self.clock.now(), &mut batch)?;
             if !batch.is_empty() {
                 self.execute(&mut batch)?;
             }
             batch.clear();
-            if is_shared {
-                // What comes meanwhile shares the next iteration's write, its messages and the wake-ups that these
-                // cost.
-                std::thread::sleep(self.store.sync_interval().saturating_sub(self.clock.now().since(now)));
-            }
         }
         Ok(())
     }

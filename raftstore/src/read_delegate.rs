@@ -22,6 +22,7 @@ use crate::apply::Observers;
 use crate::catch_up::CatchUpBytes;
 use crate::cluster_version::ClusterVersion;
 use crate::digests::Digests;
+use crate::leadership::Succession;
 use crate::log_cache::CachedBytes;
 use crate::low_disks::LowDisks;
 use crate::marks::MarksTable;
@@ -113,6 +114,7 @@ pub struct ReadDelegate {
     followers_committed: AtomicU64,
     last: AtomicU64,
     load: RegionLoad,
+    pub(crate) succession: Succession,
 }
 
 impl ReadDelegate {
@@ -141,6 +143,7 @@ impl ReadDelegate {
             followers_committed: AtomicU64::new(0),
             last: AtomicU64::new(0),
             load: RegionLoad::default(),
+            succession: Succession::default(),
         }
     }
 

@@ -8,6 +8,7 @@ use raft::Ready;
 
 use crate::apply::ApplyTask;
 use crate::snapshot::SnapshotSender;
+use crate::store::Deferral;
 
 /// Effects that the regions of a raft loop want. Reused: [`ReadyBatch::clear`] keeps its memory.
 #[derive(Default)]
@@ -29,6 +30,8 @@ pub struct ReadyBatch {
     pub apply: Vec<ApplyTask>,
     /// To be reported to raft once the write is done.
     pub(crate) readies: Vec<(RegionId, Ready)>,
+    /// Lent by the store while its peers add to the batch.
+    pub(crate) deferral: Deferral,
 }
 
 impl ReadyBatch {

@@ -197,6 +197,9 @@ pub(crate) fn world_options(options: &RunOptions, random: &mut Random) -> WorldO
     let mut later = Random::new(options.seed, "followers that lag");
     let follower_lag_max = if later.chance(500) { Duration::ZERO } else { later.millis(1, 60) };
     let config = Config { follower_lag_max, defer_batch_size_min: later.index(3) + 1, ..config };
+    let mut later = Random::new(options.seed, "batches in flight");
+    let sync_interval = if later.chance(500) { Duration::ZERO } else { later.millis(1, 20) };
+    let config = Config { sync_interval, ..config };
     let mut later = Random::new(options.seed, "logs cut by bytes");
     let log_bytes_slack = if later.chance(500) { config.log_bytes_slack } else { later.between(100, 20_000) };
     let config = Config { log_bytes_slack, ..config };

@@ -6,6 +6,7 @@ use std::cell::Cell;
 
 thread_local! {
     static ALLOCATED: Cell<u64> = const { Cell::new(0) };
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The system's allocator with a counter. A test binary that uses a [`Meter`](crate::Meter) declares it as its
@@ -18,12 +19,18 @@ pub(crate) fn allocated_bytes() -> u64 {
     ALLOCATED.get()
 }
 
+/// The number of allocations and reallocations that this thread has made so far.
+pub fn allocations() -> u64 {
+    ALLOCATIONS.get()
+}
+
 fn count(bytes: usize) {
+    ALLOCATIONS.set(ALLOCATIONS.get() + 1);
     ALLOCATED.set(ALLOCATED.get().wrapping_add(bytes as u64));
 }
 
 // SAFETY: every call goes to `System` with the caller's arguments. Counting neither allocates nor panics: the
-// thread-local is constant-initialised and has no destructor.
+// thread-locals are constant-initialised and have no destructor.
 #[allow(unsafe_code)]
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {

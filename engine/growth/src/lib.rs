@@ -10,7 +10,7 @@
 //! # Map
 //! | file | what |
 //! | --- | --- |
-//! | `allocator.rs` | [`CountingAllocator`]: the bytes that a thread has allocated |
+//! | `allocator.rs` | [`CountingAllocator`]: the bytes that a thread has allocated, and its [`allocations`] |
 //! | `meter.rs` | [`Meter`] and [`Cost`], and when a cost counts as growing |
 //! | `findings.rs` | [`Findings`]: the table of measurements, compared with the manual |
 //! | `manual.rs` | [`documented`]: the costs that the manual lists |
@@ -28,7 +28,7 @@ mod manual;
 mod meter;
 mod methods;
 
-pub use allocator::CountingAllocator;
+pub use allocator::{CountingAllocator, allocations};
 pub use findings::{Axis, Findings, SCALES};
 pub use manual::documented;
 pub use meter::{Cost, Meter};

@@ -10,10 +10,12 @@ pub(super) const CORES_MAX: u16 = 2_048;
 pub(super) const RAFT_LOOPS_MAX: u16 = 64;
 /// Of the default: the threads share one disk.
 const BACKGROUND_JOBS_MAX: u16 = 16;
-/// With few cores, from one shared sync of a raft loop to the next: see docs/design/decisions.md.
-const SYNC_INTERVAL: Duration = Duration::from_micros(400);
-/// With few cores, what followers may be behind by; see there as well.
-const FOLLOWER_LAG_MAX: Duration = Duration::from_millis(10);
+/// With few cores, the longest wait of proposals for the batch in flight: see docs/design/decisions.md.
+const SYNC_INTERVAL: Duration = Duration::from_millis(5);
+/// With few cores, the longest delay of a deferred follower.
+const FOLLOWER_LAG_MAX: Duration = Duration::from_millis(50);
+/// With few cores, a raft loop applies so much itself. The deferred appends of many regions arrive together.
+const APPLY_INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// The cores that a node is tuned for, and its raft loops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +52,13 @@ impl Parallelism {
 
     /// Tunes replication. With fewer than four cores, saving CPU makes writes fast; with more, not waiting does.
     pub(super) fn apply(self, raft: &mut Config) {
-        let with_few_cores = |time| if self.half_the_cores() == 1 { time } else { Duration::ZERO };
+        let has_few_cores = self.half_the_cores() == 1;
         raft.entries_under_way_max = self.half_the_cores().into();
-        raft.sync_interval = with_few_cores(SYNC_INTERVAL);
-        raft.follower_lag_max = with_few_cores(FOLLOWER_LAG_MAX);
+        (raft.sync_interval, raft.follower_lag_max, raft.apply_inline_bytes_max) = if has_few_cores {
+            (SYNC_INTERVAL, FOLLOWER_LAG_MAX, APPLY_INLINE_BYTES_MAX)
+        } else {
+            (Duration::ZERO, Duration::ZERO, Config::default().apply_inline_bytes_max)
+        };
         raft.raft_loops = self.raft_loops.into();
     }
 }

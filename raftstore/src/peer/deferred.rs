@@ -1,58 +1,51 @@
-//! Entries for followers that can do without them for a moment. A leader needs as many acknowledgements as make a
-//! majority; whoever is not needed for that costs its store a write, a sync and two messages for each entry all the
-//! same. Where many writes share an entry, such a follower gets several entries with one message.
+//! Deferred followers. A quorum needs only some followers, but each append costs the others a write, a sync and two
+//! messages all the same. Under load, the leader joins the appends for those followers, and sends them later.
 //!
-//! For raft this is nothing but a slow connection: what was kept back leaves in order, joined, after a bounded time, or
-//! at once if something other than writes is under way. If a needed follower is late, a deferred one has the same
-//! entries after that time, and takes its place.
+//! For Raft this is a slow connection: appends leave in order and after a bounded time, or at once if anything but
+//! writes is in flight. `store/deferral.rs` decides for all regions whether to defer, and which followers are needed.
 
-use std::time::Duration;
-
-use nokv_proto::metapb::{self, PeerRole};
+use nokv_proto::metapb::PeerRole;
+use nokv_transport::{PeerId, StoreId};
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
 use super::Peer;
 use super::members::is_joint;
 use super::step::is_continuous;
-use crate::MonotonicTime;
 use crate::log_cache::entry_bytes;
 use crate::ready_batch::ReadyBatch;
+use crate::store::{Deferral, release_for, release_interval};
+use crate::{MonotonicTime, RegionExt as _};
 
-/// Messages that a leader keeps back, one for each deferred follower.
+/// An append of this size is not deferred: more entries would save little, and hold up the follower's raft loop.
+const JOINED_BYTES_MAX: u64 = 64 << 10;
+
+/// The appends that a leader has deferred, at most one for each follower.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
-    /// Followers that make a majority with the leader. The same ones as long as they are in time: stores that need each
-    /// other for several regions share syncs.
-    needed: Vec<u64>,
     kept: Vec<Message>,
-    /// Time at which the oldest of them was kept back.
-    since: MonotonicTime,
-    /// Number of writes in the newest entries: see [`Peer::note_batch_size`].
-    batch_size: usize,
+    /// Time at which they leave.
+    release: MonotonicTime,
 }
 
 impl Peer {
-    /// Notes the number of writes in a new entry. On a store that paces its syncs, it counts as at least half of the
-    /// one before: a straggler between large entries must not cost every follower a sync.
-    pub(super) fn note_batch_size(&mut self, writes: usize) {
-        let earlier = if self.config.sync_interval.is_zero() { 0 } else { self.deferred.batch_size / 2 };
-        self.deferred.batch_size = writes.max(earlier);
-    }
-
-    fn keeps_back_until(&self) -> Option<MonotonicTime> {
-        let keeps = !self.deferred.kept.is_empty() && self.removing.is_none();
-        keeps.then(|| self.deferred.since + self.config.follower_lag_max)
-    }
-
     /// Time at which the deferred messages or the delayed apply are due, if there are any.
     pub fn next_due(&self) -> Option<MonotonicTime> {
-        let delayed = self.delayed.until(self.config.follower_lag_max);
-        self.keeps_back_until().into_iter().chain(delayed).min()
+        let keeps = !self.deferred.kept.is_empty() && self.removing.is_none();
+        let kept = keeps.then(|| self.late_at().map_or(self.deferred.release, |late| late.min(self.deferred.release)));
+        kept.into_iter().chain(self.delayed.until()).min()
     }
 
-    /// The messages that leave now, of this one and of what was kept back for its receiver, in order.
-    pub(super) fn keep_back(&mut self, message: Message) -> [Option<Message>; 2] {
+    /// Time from which the needed followers are late with the oldest uncommitted write, if another has yet to get it.
+    fn late_at(&self) -> Option<MonotonicTime> {
+        let committed = self.raw.raft.raft_log.committed;
+        self.deferred.kept.iter().find(|kept| kept.index <= committed)?;
+        let sent = self.lease.first_sent_after(committed)?;
+        Some(sent + release_interval(&self.config))
+    }
+
+    /// The messages that leave now, of this message and of what was deferred for its receiver, in order.
+    pub(super) fn keep_back(&mut self, message: Message, deferral: &Deferral) -> [Option<Message>; 2] {
         if message.get_msg_type() != MessageType::MsgAppend {
             return [None, Some(message)];
         }
@@ -61,38 +54,41 @@ impl Peer {
             // Joined to another, it would not be seen any more that raft-rs made it wrongly.
             return [None, None];
         }
+        let is_first = self.deferred.kept.is_empty();
         let before = self.deferred.kept.iter().position(|kept| kept.to == message.to);
         let before = before.map(|at| self.deferred.kept.swap_remove(at));
         if message.entries.is_empty() {
             // It only says what is committed, and somebody there waits for that.
             return [before, Some(message)];
         }
-        let is_first = self.deferred.kept.is_empty() && before.is_none();
         let (first, message) = match before {
             Some(before) => join(before, message, self.config.message_bytes_max),
             None => (None, message),
         };
-        if !self.may_keep_back() || !self.can_defer(message.to) {
+        if !self.may_defer(message.to, deferral) || bytes(&message) >= JOINED_BYTES_MAX {
             return [first, Some(message)];
         }
         if is_first {
-            self.deferred.since = self.now;
+            self.deferred.release = release_for(self.now, &self.config);
         }
         self.deferred.kept.push(message);
         [first, None]
     }
 
-    /// Sends what was kept back for long enough, or what can no longer wait.
+    /// Sends the deferred appends that are due, or whose followers are needed now.
     pub(super) fn send_kept(&mut self, batch: &mut ReadyBatch) {
-        let is_due = self.keeps_back_until().is_some_and(|until| until <= self.now);
-        if is_due || !self.may_keep_back() {
-            let kept = std::mem::take(&mut self.deferred.kept);
-            let committed = self.raw.raft.raft_log.committed;
-            if is_due && kept.iter().any(|message| message.index >= committed) {
-                self.choose_needed(|peer| !kept.iter().any(|message| message.to == peer));
-            }
-            // What one of this batch says may have to be on disk first.
-            batch.last_messages.extend(kept.iter().filter_map(|message| self.encode(message)));
+        if self.deferred.kept.is_empty() {
+            return;
+        }
+        let is_late = self.late_at().is_some_and(|late| late <= self.now);
+        if is_late {
+            self.late_stores().for_each(|store| batch.deferral.note_late(store));
+        }
+        let is_due = is_late || self.deferred.release <= self.now;
+        if is_due || !self.deferred.kept.iter().all(|kept| self.may_defer(kept.to, &batch.deferral)) {
+            // What a message of this batch says may have to be on disk first.
+            batch.last_messages.extend(self.deferred.kept.iter().filter_map(|message| self.encode(message)));
+            self.deferred.kept.clear();
         }
     }
 
@@ -101,39 +97,41 @@ impl Peer {
         self.deferred.kept.clear();
     }
 
-    /// Whether there is nothing but writes, and many of them.
-    fn may_keep_back(&self) -> bool {
+    /// Whether only writes are in flight, and followers of a lower rank make a quorum without `follower`.
+    fn may_defer(&self, follower: u64, deferral: &Deferral) -> bool {
         let raft = &self.raw.raft;
-        self.config.follower_lag_max > Duration::ZERO
+        let has_only_writes = || {
+            !self.apply.broadcasts()
+                && raft.lead_transferee.is_none()
+                && !raft.has_pending_conf()
+                && !is_joint(&self.region)
+                && !self.is_merging()
+        };
+        let Some(to) = self.region.peer(PeerId(follower)).filter(|_| deferral.is_worthwhile(&self.config)) else {
+            return false;
+        };
+        let rank = deferral.rank(StoreId(to.store_id));
+        let is_preferred = |store| to.role() != PeerRole::Voter || deferral.rank(store) < rank;
+        let preferred = self.other_voters().filter(|(id, store)| is_preferred(*store) && self.keeps_up(*id));
+        preferred.count() >= self.other_voters().count().div_ceil(2)
+            && self.keeps_up(follower)
             && self.leads()
-            && self.deferred.batch_size >= self.config.defer_batch_size_min
-            && !self.apply.broadcasts()
-            && raft.lead_transferee.is_none()
-            && !raft.has_pending_conf()
-            && !is_joint(&self.region)
-            && !self.is_merging()
+            && has_only_writes()
     }
 
-    /// Whether a majority is made without this follower, so that it can be deferred.
-    fn can_defer(&mut self, follower: u64) -> bool {
-        let enough = self.voters().count() / 2;
-        if self.deferred.needed.len() != enough || !self.deferred.needed.iter().all(|peer| self.keeps_up(*peer)) {
-            self.choose_needed(|_| false);
-        }
-        self.deferred.needed.len() == enough && !self.deferred.needed.contains(&follower) && self.keeps_up(follower)
+    /// The stores of the voters that were sent the first uncommitted entry, and have not acknowledged it.
+    fn late_stores(&self) -> impl Iterator<Item = StoreId> {
+        let committed = self.raw.raft.raft_log.committed;
+        let is_late = move |id: u64| {
+            let lacks = self.raw.raft.prs().get(id).is_some_and(|progress| progress.matched <= committed);
+            lacks && !self.deferred.kept.iter().any(|kept| kept.to == id)
+        };
+        self.other_voters().filter(move |(id, _)| is_late(*id)).map(|(_, store)| store)
     }
 
-    /// Needs the first ones that keep up, those `last` for whom that is true.
-    fn choose_needed(&mut self, last: impl Fn(u64) -> bool) {
-        let others = self.voters().filter(|peer| peer.id != self.me.id && self.keeps_up(peer.id));
-        let mut others: Vec<_> = others.map(|peer| (last(peer.id), peer.store_id, peer.id)).collect();
-        others.sort_unstable();
-        others.truncate(self.voters().count() / 2);
-        self.deferred.needed = others.into_iter().map(|(.., peer)| peer).collect();
-    }
-
-    fn voters(&self) -> impl Iterator<Item = &metapb::Peer> {
-        self.region.peers.iter().filter(|peer| peer.role() == PeerRole::Voter)
+    pub(super) fn other_voters(&self) -> impl Iterator<Item = (u64, StoreId)> {
+        let others = self.region.peers.iter().filter(|peer| peer.role() == PeerRole::Voter && peer.id != self.me.id);
+        others.map(|peer| (peer.id, StoreId(peer.store_id)))
     }
 
     fn keeps_up(&self, follower: u64) -> bool {
@@ -141,12 +139,15 @@ impl Peer {
     }
 }
 
+fn bytes(message: &Message) -> u64 {
+    message.entries.iter().map(|entry| entry_bytes(entry) as u64).sum()
+}
+
 /// One message that says what two appends to the same follower say, if the second follows the first and they are small
 /// enough; else both.
 fn join(before: Message, mut next: Message, bytes_max: u64) -> (Option<Message>, Message) {
     let end = before.index + before.entries.len() as u64;
-    let bytes: usize = before.entries.iter().chain(next.entries.iter()).map(entry_bytes).sum();
-    if before.term != next.term || next.index != end || bytes as u64 > bytes_max {
+    if before.term != next.term || next.index != end || bytes(&before) + bytes(&next) > bytes_max {
         return (Some(before), next);
     }
     let mut joined = before;
@@ -217,7 +218,7 @@ mod tests {
         let peer = opened.loops.iter_mut().find_map(|parts| parts.store.look_at(RegionId(1))).unwrap();
         peer.deferred.kept.push(append(3, 7, 2, 7));
         let broken = Message { index: 9, ..append(3, 7, 2, 7) };
-        assert_eq!(peer.keep_back(broken), [None, None]);
-        assert_eq!(peer.keep_back(append(3, 9, 1, 8)), [None, Some(append(3, 7, 3, 8))]);
+        assert_eq!(peer.keep_back(broken, &Deferral::default()), [None, None]);
+        assert_eq!(peer.keep_back(append(3, 9, 1, 8), &Deferral::default()), [None, Some(append(3, 7, 3, 8))]);
     }
 }

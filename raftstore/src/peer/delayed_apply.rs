@@ -2,27 +2,26 @@
 //! is in it: so under many small writes a follower applies several entries at once. The first after a rest takes effect
 //! at once, as does whatever is more than a write, and all of it where somebody asks.
 
-use std::time::Duration;
-
 use super::Peer;
 use crate::MonotonicTime;
 use crate::apply::{ApplyTask, CommittedEntries};
 use crate::entry::begins_write;
+use crate::store::release_for;
 
 /// Committed entries whose apply is delayed.
 #[derive(Debug, Default)]
 pub(super) struct DelayedApply {
     entries: Option<CommittedEntries>,
-    /// Time at which entries were handed over last.
-    handed_at: MonotonicTime,
+    /// Entries wait until then, counted from when the last ones were handed over.
+    release: MonotonicTime,
     /// The leader has sent nothing but what is committed: it does so where somebody waits.
     pub(super) is_asked: bool,
 }
 
 impl DelayedApply {
     /// Time until which entries may wait; `None` if there are none.
-    pub(super) fn until(&self, max: Duration) -> Option<MonotonicTime> {
-        self.entries.as_ref().map(|_| self.handed_at + max)
+    pub(super) fn until(&self) -> Option<MonotonicTime> {
+        self.entries.as_ref().map(|_| self.release)
     }
 }
 
@@ -38,7 +37,7 @@ impl Peer {
             }
             (waiting, new) => waiting.or(new)?,
         };
-        let is_due = self.delayed.handed_at + self.config.follower_lag_max <= self.now
+        let is_due = self.delayed.release <= self.now
             || std::mem::take(&mut self.delayed.is_asked)
             || self.leads()
             || self.removing.is_some()
@@ -48,7 +47,7 @@ impl Peer {
             self.delayed.entries = Some(waiting);
             return None;
         }
-        self.delayed.handed_at = self.now;
+        self.delayed.release = release_for(self.now, &self.config);
         let is_next = waiting.entries.first()?.index == self.apply.index() + 1;
         Some(ApplyTask::Entries(CommittedEntries { is_next, ..waiting }))
     }

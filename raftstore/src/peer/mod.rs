@@ -101,6 +101,8 @@ pub struct Peer {
     senders: Senders,
     /// Ticks since it knew a leader.
     leaderless_ticks: usize,
+    /// The end of the log at the last tick.
+    last_index_at_tick: u64,
     incoming: IncomingSnapshot,
     shelf: snapshot::Shelf,
     offers: room::Offers,
@@ -195,6 +197,7 @@ impl Peer {
             delayed: delayed_apply::DelayedApply::default(),
             senders: Senders::default(),
             leaderless_ticks: 0,
+            last_index_at_tick: 0,
             incoming: IncomingSnapshot::default(),
             shelf: snapshot::Shelf::default(),
             offers: room::Offers::default(),
@@ -252,6 +255,11 @@ impl Peer {
     /// Whether it leads, has applied an entry of its term, and is not frozen.
     pub(crate) fn is_serving(&self) -> bool {
         self.leads() && self.caught_up_with_term() && self.merging_into().is_none()
+    }
+
+    /// Whether the replica is being removed, merged, or replaced by a snapshot.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.removing.is_some() || self.is_merging() || self.incoming.is_there()
     }
 
     /// Whether everything committed before this leadership is applied here.

@@ -70,6 +70,21 @@ impl Peer {
         self.leads() && log.last_index() - log.committed >= self.round_trip.entries_max(&self.config)
     }
 
+    pub(crate) fn last_index(&self) -> u64 {
+        self.raw.raft.raft_log.last_index()
+    }
+
+    /// Whether this peer leads, and waits for the commit of the entry at `index`.
+    pub(crate) fn awaits(&self, index: u64) -> bool {
+        self.leads() && self.raw.raft.raft_log.committed < index
+    }
+
+    /// The last entry in flight, if it needs a follower and the round trip is short enough for other writes to wait.
+    pub(crate) fn short_flight(&self) -> Option<u64> {
+        let is_short = self.round_trip.is_short() && self.other_voters().next().is_some();
+        Some(self.last_index()).filter(|last| is_short && self.awaits(*last))
+    }
+
     /// Whether proposals wait that need not wait any longer.
     pub(super) fn has_due_proposals(&self) -> bool {
         self.proposals.is_due(self.config.entry_bytes_target, || !self.is_pipeline_full())
@@ -99,7 +114,6 @@ impl Peer {
     }
 
     fn propose_entry(&mut self, data: Vec<u8>, waiters: Vec<Waiter>) {
-        self.note_batch_size(waiters.len());
         let last_before = self.raw.raft.raft_log.last_index();
         if self.may_be_marked() {
             waiters.iter().flat_map(|waiter| &waiter.pipelined).for_each(|write| write.is_in_doubt());

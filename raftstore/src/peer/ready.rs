@@ -107,8 +107,9 @@ impl Peer {
                 self.send_snapshot(&message, batch);
                 continue;
             }
+            let leaving = self.keep_back(message, &batch.deferral);
             let to = if when == When::First { &mut batch.first_messages } else { &mut batch.last_messages };
-            to.extend(self.keep_back(message).into_iter().flatten().filter_map(|message| self.encode(&message)));
+            to.extend(leaving.iter().flatten().filter_map(|message| self.encode(message)));
         }
     }
 

@@ -51,10 +51,18 @@ impl RoundTrip {
         }
     }
 
+    /// Whether the round trip is too short to call for more entries in flight.
+    pub(super) fn is_short(&self) -> bool {
+        self.entries_wanted() < ENTRIES_MIN
+    }
+
+    fn entries_wanted(&self) -> u64 {
+        u64::try_from(self.estimate.as_nanos() / ROUND_TRIP_PER_ENTRY.as_nanos()).unwrap_or(ENTRIES_MAX)
+    }
+
     /// Entries that may be in flight before further proposals wait.
     pub(super) fn entries_max(&self, config: &Config) -> u64 {
-        let wanted = u64::try_from(self.estimate.as_nanos() / ROUND_TRIP_PER_ENTRY.as_nanos()).unwrap_or(ENTRIES_MAX);
-        let raised = if wanted < ENTRIES_MIN { 0 } else { wanted.min(ENTRIES_MAX) };
+        let raised = if self.is_short() { 0 } else { self.entries_wanted().min(ENTRIES_MAX) };
         raised.max(config.entries_under_way_max)
     }
 }

@@ -3,6 +3,8 @@
 
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::StoreId;
+use raft::eraftpb::MessageType;
+use raft::{Progress, ProgressState};
 
 use super::Peer;
 use crate::records::INITIAL_TERM;
@@ -31,6 +33,8 @@ impl Peer {
         self.publish_room();
         self.tick_offers();
         self.raw.tick();
+        let last_at_tick = std::mem::replace(&mut self.last_index_at_tick, self.raw.raft.raft_log.last_index());
+        self.omit_heartbeats(last_at_tick);
         self.tick_reads(now);
         self.leave_joint();
         self.tick_shelf(now);
@@ -39,6 +43,8 @@ impl Peer {
             if self.apply.index() == self.raw.raft.raft_log.last_index() { 0 } else { self.config.cache_bytes_max };
         let held_by_heard = self.held_by_heard();
         self.raw.mut_store().shrink_cache(held_by_heard, bytes_max);
+        // Memory that is freed soon is still in the CPU's cache when it is used again.
+        self.raw.mut_store().shrink_cache(held_by_heard.min(last_at_tick), 0);
         (true, self.tick_active(hibernate_after))
     }
 
@@ -64,6 +70,19 @@ impl Peer {
     /// Lets another peer campaign first, if the group has never had a leader.
     pub fn await_first_leader(&mut self) {
         self.election.await_first_leader();
+    }
+
+    /// Drops the heartbeats to followers that have acknowledged an entry of the past tick. Its append did all that a
+    /// heartbeat without a read context does, so a follower waits at most one tick longer for a message.
+    fn omit_heartbeats(&mut self, last_at_tick: u64) {
+        let raft = &mut self.raw.raft;
+        let mut messages = std::mem::take(&mut raft.msgs);
+        let is_current = |it: &Progress| it.state == ProgressState::Replicate && it.matched > last_at_tick;
+        messages.retain(|message| {
+            let is_plain = message.get_msg_type() == MessageType::MsgHeartbeat && message.context.is_empty();
+            !(is_plain && raft.prs().get(message.to).is_some_and(is_current))
+        });
+        raft.msgs = messages;
     }
 
     fn tick_election(&mut self) {

@@ -30,9 +30,10 @@ impl Store {
         if self.extra(&message) {
             return Ok(());
         }
-        let Some(peer) = self.look_at(region) else {
+        let Some(peer) = self.peers.get_mut(&region) else {
             return self.message_to_nobody(region, message, now);
         };
+        self.dirty.insert(region);
         if message.is_tombstone {
             if peer.believes_tombstone(&message) {
                 peer.begin_removal(peer.region_as_of(&message), false);

@@ -10,7 +10,7 @@ use crate::message::StoreMessage;
 use crate::peer::{Addressed, Peer};
 use crate::ready_batch::ReadyBatch;
 use crate::records::{ApplyRecord, Liveness};
-use crate::{MonotonicTime, RegionExt, StoreError};
+use crate::{Leadership, MonotonicTime, RegionExt, StoreError};
 use nokv_transport::RegionId;
 
 impl Store {
@@ -50,8 +50,11 @@ impl Store {
                 Change::Merged { source, region } => self.took_over(source, region),
             }
         }
-        if let Some(peer) = self.look_at(report.region_id) {
+        if let Some(peer) = self.peers.get_mut(&report.region_id) {
             peer.applied(report);
+            if peer.waits_for_apply() {
+                self.dirty.insert(report.region_id);
+            }
         }
         if offered {
             self.step_merge(report.region_id);
@@ -62,7 +65,12 @@ impl Store {
     /// A region became these; the new ones come to life here, and campaign at once where their parent led.
     fn split(&mut self, regions: &[Region], now: MonotonicTime) -> Result<(), StoreError> {
         let Some((first, new)) = regions.split_first() else { return Ok(()) };
-        let Some(parent_leads) = self.peers.get(&first.region_id()).map(Peer::leads) else { return Ok(()) };
+        let Some(parent) = self.peers.get(&first.region_id()) else { return Ok(()) };
+        let (succession, term) = (&parent.delegate().succession, parent.term());
+        let origin = parent.leads().then(|| succession.origin_of(Leadership::new(parent.region(), term)));
+        if let Some(origin) = origin {
+            succession.set(Leadership::new(first, term), origin);
+        }
         for region in new {
             let record = ApplyRecord::initial();
             // Its delegate is there before the parent's shows a smaller range, so that the range never looks free.
@@ -71,7 +79,8 @@ impl Store {
                 nokv_engine::coverage::hit(crate::coverage::SPLIT_WITH_COMMITTED_LOG);
             }
             self.tasks.push(ApplyTask::Insert(peer.region().clone(), record));
-            if parent_leads && !peer.delegate().is_retired() {
+            if let Some(origin) = origin.filter(|_| !peer.delegate().is_retired()) {
+                peer.delegate().succession.set(Leadership::first_of(region), origin);
                 peer.campaign()?;
             }
             if let Some(message) = self.context.mailboxes.take_early(region.region_id())

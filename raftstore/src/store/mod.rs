@@ -3,9 +3,11 @@
 
 mod arrivals;
 mod changes;
+mod deferral;
 mod liveness;
 mod log_limit;
 mod merges;
+mod pacing;
 mod recovery;
 mod send;
 mod snapshots;
@@ -18,25 +20,29 @@ use nokv_transport::{RegionId, StoreId};
 use crate::apply::ApplyTask;
 use crate::log_sizes::LogPressure;
 use crate::mailboxes::JOBS_WAIT;
+use crate::merge::Successor;
 use crate::message::StoreMessage;
 use crate::peer::Peer;
 use crate::peer_context::PeerContext;
 use crate::ready_batch::ReadyBatch;
-use crate::request::Waiter;
+use crate::request::{Proposal, Waiter};
 use crate::{Clock, MonotonicTime, RegionError, StoreError};
 
 /// A raft loop's regions.
 ///
-/// Invariant: a peer that has something to do is in `dirty`.
+/// Invariant: a peer that has something to do is in `dirty`, unless that is a proposal which waits in `pacing`.
 #[derive(Debug)]
 pub struct Store {
     context: PeerContext,
     peers: BTreeMap<RegionId, Peer>,
     dirty: BTreeSet<RegionId>,
+    visits: u64,
     next_tick: MonotonicTime,
-    /// Peers in which something waits for company, and when the first of them must go on.
-    keeping: BTreeSet<RegionId>,
-    next_release: Option<MonotonicTime>,
+    /// Writes that were taken in since the last ready batch.
+    writes: usize,
+    deferral: Deferral,
+    release: deferral::ReleaseTimer,
+    pacing: pacing::Pacing,
     /// For apply, with the next ready batch: replicas that came into being, imports that nobody needs.
     tasks: Vec<ApplyTask>,
     /// To be sent with the next ready batch: messages to peers that are none any more.
@@ -51,6 +57,7 @@ pub struct Store {
     jobs: parking_lot::Mutex<Vec<Job>>,
 }
 
+pub(crate) use deferral::{Deferral, release_for, release_interval};
 pub(crate) use liveness::is_word;
 pub(crate) use recovery::Job;
 
@@ -64,9 +71,12 @@ impl Store {
             context,
             peers,
             dirty,
+            visits: 0,
             next_tick,
-            keeping: BTreeSet::new(),
-            next_release: None,
+            writes: 0,
+            deferral: Deferral::default(),
+            release: deferral::ReleaseTimer::default(),
+            pacing: pacing::Pacing::default(),
             tasks: Vec::new(),
             outbox: Vec::new(),
             liveness: liveness::Liveness::new(now.0),
@@ -79,7 +89,7 @@ impl Store {
 
     /// Time at which [`Store::tick`] is due.
     pub fn next_tick(&self) -> MonotonicTime {
-        self.next_release.map_or(self.next_tick, |release| release.min(self.next_tick))
+        self.release.next.into_iter().chain(self.pacing.until).fold(self.next_tick, MonotonicTime::min)
     }
 
     /// See [`crate::Config::sync_interval`].
@@ -92,6 +102,12 @@ impl Store {
         self.peers.values()
     }
 
+    /// Number of times that a peer was visited to collect its share of a ready batch.
+    #[doc(hidden)]
+    pub fn visits(&self) -> u64 {
+        self.visits
+    }
+
     /// Whether some peer has something to do.
     pub fn has_work(&self) -> bool {
         !self.dirty.is_empty() || !self.tasks.is_empty() || !self.outbox.is_empty()
@@ -100,10 +116,8 @@ impl Store {
     /// Ticks all peers if it is time. However late it is, it ticks once: time during which this store was stopped must
     /// not count as time in which it heard nothing.
     pub fn tick(&mut self, now: MonotonicTime) {
-        if self.next_release.is_some_and(|release| release <= now) {
-            self.next_release = None;
-            self.dirty.append(&mut self.keeping);
-        }
+        self.release_due(now);
+        self.end_batch(now);
         if now < self.next_tick {
             return;
         }
@@ -148,9 +162,7 @@ impl Store {
     pub fn handle(&mut self, message: StoreMessage, now: MonotonicTime) -> Result<(), StoreError> {
         match message {
             StoreMessage::Raft(message) => self.raft_message(message, now)?,
-            StoreMessage::Propose(proposal, waiter) => {
-                self.with_peer(proposal.region_id, waiter, |peer, waiter| peer.propose(proposal, waiter));
-            }
+            StoreMessage::Propose(proposal, waiter) => self.propose(proposal, waiter),
             StoreMessage::Read(request) => match self.wake(request.region_id) {
                 Some(peer) => peer.read(request),
                 None => {
@@ -238,58 +250,80 @@ impl Store {
         self.run_jobs(now)?;
         // A replica that came into being may have committed entries already: apply must know it first.
         batch.apply.append(&mut self.tasks);
-        for region in std::mem::take(&mut self.dirty) {
-            self.collect_from(region, now, batch)?;
-            self.note_due(region);
+        self.end_batch(now);
+        self.visits += self.dirty.len() as u64;
+        if self.pacing.until.is_none() {
+            self.deferral.note_writes(std::mem::take(&mut self.writes), &self.context.config);
         }
+        std::mem::swap(&mut self.deferral, &mut batch.deferral);
+        let visited = std::mem::take(&mut self.dirty).into_iter().try_for_each(|region| self.visit(region, now, batch));
+        std::mem::swap(&mut self.deferral, &mut batch.deferral);
+        visited?;
+        self.begin_batch(now);
+        self.release_reranked();
         batch.apply.append(&mut self.tasks);
         self.make_snapshots(batch);
         batch.first_messages.append(&mut self.outbox);
         Ok(())
     }
 
-    fn collect_from(&mut self, region: RegionId, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
-        self.freeze_if_due(region);
-        let Some(peer) = self.peers.get_mut(&region) else { return Ok(()) };
-        if peer.may_be_destroyed() {
-            self.destroy_peer(region, batch);
-            return Ok(());
+    fn visit(&mut self, region: RegionId, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
+        let Some(mut peer) = self.peers.get_mut(&region) else { return Ok(()) };
+        let mut restores = None;
+        if peer.is_changing() {
+            restores = self.advance_changes(region, batch)?;
+            let Some(remaining) = self.peers.get_mut(&region) else { return Ok(()) };
+            peer = remaining;
         }
-        let restores = match peer.take_due_snapshot() {
-            Some(snapshot) => self.restore(snapshot)?,
-            None => None,
-        };
-        let Some(peer) = self.peers.get_mut(&region) else { return Ok(()) };
+        let last_index = peer.last_index();
         peer.collect(now, batch)?;
-        if let Some(successor) = restores {
-            self.release_frozen(region, Some(successor));
-        }
-        let Some(peer) = self.peers.get_mut(&region) else { return Ok(()) };
+        self.pacing.watch(peer, last_index);
+        self.release.watch(peer);
         if peer.wants_snapshot() {
             self.queue_snapshot(region, batch);
+        }
+        if let Some(successor) = restores {
+            self.release_frozen(region, Some(successor));
         }
         Ok(())
     }
 
-    /// The batch's log is written, and synced where it asked for that: adds what had to wait.
-    pub fn persisted(&mut self, batch: &mut ReadyBatch) {
-        for (region, ready) in std::mem::take(&mut batch.readies) {
-            if let Some(peer) = self.peers.get_mut(&region) {
-                peer.persisted(ready, batch);
-                if peer.has_more() {
-                    self.dirty.insert(region);
-                }
-            }
-            self.note_due(region);
+    /// Freezes or destroys the peer, or has it restore a snapshot, if that is due. Returns the snapshot's region.
+    fn advance_changes(&mut self, region: RegionId, batch: &mut ReadyBatch) -> Result<Option<Successor>, StoreError> {
+        self.freeze_if_due(region);
+        let Some(peer) = self.peers.get_mut(&region) else { return Ok(None) };
+        if peer.may_be_destroyed() {
+            self.destroy_peer(region, batch);
+            return Ok(None);
         }
+        peer.take_due_snapshot().map_or(Ok(None), |snapshot| self.restore(snapshot))
     }
 
-    /// Sees to it that the peer is looked at in time if something in it waits for company.
-    fn note_due(&mut self, region: RegionId) {
-        if let Some(until) = self.peers.get(&region).and_then(Peer::next_due) {
-            self.keeping.insert(region);
-            self.next_release = Some(self.next_release.map_or(until, |release| release.min(until)));
+    /// The batch's log is written, and synced where it asked for that: adds what had to wait.
+    pub fn persisted(&mut self, batch: &mut ReadyBatch) {
+        let mut readies = std::mem::take(&mut batch.readies);
+        std::mem::swap(&mut self.deferral, &mut batch.deferral);
+        for (region, ready) in readies.drain(..) {
+            let Some(peer) = self.peers.get_mut(&region) else { continue };
+            peer.persisted(ready, batch);
+            self.release.watch(peer);
+            if peer.has_more() {
+                self.dirty.insert(region);
+            }
         }
+        std::mem::swap(&mut self.deferral, &mut batch.deferral);
+        batch.readies = readies;
+    }
+
+    fn propose(&mut self, proposal: Proposal, waiter: Waiter) {
+        let region = proposal.region_id;
+        let Some(peer) = self.peers.get_mut(&region) else {
+            return waiter.notify(Err(RegionError::RegionNotFound { region }));
+        };
+        self.writes += 1;
+        self.pacing.queue(&mut self.dirty).insert(region);
+        peer.wake();
+        peer.propose(proposal, waiter);
     }
 
     fn with_peer(&mut self, region: RegionId, waiter: Waiter, act: impl FnOnce(&mut Peer, Waiter)) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_channel::oneshot::Receiver;
 use nokv_engine::{Cf, Engine, MemoryEngine, RaftLog, SharedRaftLog, WriteBatch};
 use nokv_proto::metapb::Region;
+use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::{ApplyContext, ApplyTask};
 use nokv_raftstore::handle::RegionView;
 use nokv_raftstore::message::StoreMessage;
@@ -37,12 +38,26 @@ pub struct Node {
     pub snapshots_begun: usize,
     /// Messages that the network did not take.
     pub refused: u64,
+    pub counts: Counts,
     pub handle: Raftstore<MemoryEngine>,
     pub parts: LoopParts,
     pub engine: MemoryEngine,
     pub log: Arc<dyn RaftLog>,
     endpoint: Arc<MemoryEndpoint>,
     clock: Arc<VirtualClock>,
+}
+
+/// What a store has done since it started.
+#[derive(Debug, Default)]
+pub struct Counts {
+    pub messages: u64,
+    /// Messages to one store that leave together are one frame.
+    pub frames: u64,
+    pub syncs: u64,
+    /// Iterations of the raft loop, each of which polls the network.
+    pub iterations: u64,
+    /// Times at which it had work after it had none.
+    pub wake_ups: u64,
 }
 
 impl Node {
@@ -70,6 +85,7 @@ impl Node {
             stalled_tasks: None,
             snapshots_begun: 0,
             refused: 0,
+            counts: Counts::default(),
             handle: opened.handle,
             parts,
             engine,
@@ -81,11 +97,14 @@ impl Node {
 
     /// Takes in what arrived and runs loop iterations until there is nothing left to do.
     pub fn work(&mut self) -> Result<(), StoreError> {
+        let mut was_asleep = true;
         loop {
             self.take_in()?;
             if !self.parts.store.has_work() {
                 return Ok(());
             }
+            self.counts.wake_ups += u64::from(std::mem::take(&mut was_asleep));
+            self.counts.iterations += 1;
             let mut batch = self.collect()?;
             let first = std::mem::take(&mut batch.apply_first);
             let reports = self.apply(first)?;
@@ -116,14 +135,22 @@ impl Node {
     pub fn collect(&mut self) -> Result<ReadyBatch, StoreError> {
         let mut batch = ReadyBatch::default();
         self.parts.store.collect(self.now(), &mut batch)?;
-        self.refused += self.parts.store.send(self.endpoint.as_ref(), &mut batch.first_messages);
+        self.transmit(&mut batch.first_messages);
         Ok(batch)
+    }
+
+    fn transmit(&mut self, messages: &mut Vec<(StoreId, RaftMessage)>) {
+        let receivers = messages.iter().fold(0_u64, |bits, (to, _)| bits | 1 << to.0);
+        self.counts.frames += u64::from(receivers.count_ones());
+        self.counts.messages += messages.len() as u64;
+        self.refused += self.parts.store.send(self.endpoint.as_ref(), messages);
     }
 
     /// The ready batch's log goes to disk.
     pub fn write(&mut self, batch: &ReadyBatch) -> Result<(), StoreError> {
         if !batch.log.is_empty() {
             self.log.write(&batch.log, batch.sync)?;
+            self.counts.syncs += u64::from(batch.sync);
         }
         Ok(())
     }
@@ -131,7 +158,7 @@ impl Node {
     /// What had to wait for the disk leaves.
     pub fn finish(&mut self, batch: &mut ReadyBatch) -> Vec<ApplyTask> {
         self.parts.store.persisted(batch);
-        self.refused += self.parts.store.send(self.endpoint.as_ref(), &mut batch.last_messages);
+        self.transmit(&mut batch.last_messages);
         for mut snapshot in batch.snapshots.drain(..) {
             self.snapshots_begun += 1;
             if self.flips_snapshots {

@@ -78,7 +78,7 @@ fn entries_in_flight_follow_the_round_trip() {
 
 #[test]
 fn a_follower_stays_deferred_for_stragglers_but_not_for_a_lone_client() {
-    let (sync_interval, follower_lag_max) = (Duration::from_micros(400), Duration::from_millis(50));
+    let (sync_interval, follower_lag_max) = (Duration::from_millis(5), Duration::from_millis(50));
     let mut cluster = Cluster::new(3, &[], Config { sync_interval, follower_lag_max, ..Config::default() });
     let leader = cluster.elect(1);
     // What follows lies between two ticks: the response to a heartbeat also ends a deferral.

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 158] = [
+pub const MUTATIONS: [Mutation; 159] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -105,6 +105,7 @@ pub const MUTATIONS: [Mutation; 158] = [
     mutation(commits::IGNORE_RESOLVED_READS, "sites_semi_sync", 40),
     mutation(commits::IGNORE_NEWEST_READS, "server: single reads", 40),
     mutation(commits::IGNORE_EARLIER_LEADERS, "locks_transfers", 40),
+    mutation(commits::INHERIT_ANY_BOUND, "locks_transfers", 200),
     mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
     mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
     mutation(nokv_server::failpoints::NAME_UNKNOWN_LEADER, "server: placement", 200),

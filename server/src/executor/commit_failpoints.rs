@@ -11,6 +11,8 @@ pub const IGNORE_RESOLVED_READS: &str = "commit below a resolved timestamp";
 pub const IGNORE_NEWEST_READS: &str = "commit below a read of the newest version";
 /// The reads of earlier leaders are not counted.
 pub const IGNORE_EARLIER_LEADERS: &str = "commit below a read of an earlier leader";
+/// The bound on other leaders' records is inherited from any earlier leadership of the region.
+pub const INHERIT_ANY_BOUND: &str = "overlook the records of a leader in between";
 /// A secondary's store does not tell the primary how far it has read.
 pub const KEEP_BOUND_AT_SECONDARY: &str = "keep a secondary's bound from the primary";
 /// A store sets a commit floor although another leader may have answered the repeated prewrite.

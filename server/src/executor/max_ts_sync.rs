@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use nokv_client::TimestampOracle;
-use nokv_engine::Engine;
-use nokv_percolator::{InMemoryLocks, Timestamp};
-use nokv_raftstore::read_delegate::Role;
-use nokv_raftstore::records::INITIAL_TERM;
-use nokv_raftstore::{Raftstore, RegionExt as _, RegionView};
+use nokv_engine::{Engine, failpoint};
+use nokv_percolator::Timestamp;
+pub(super) use nokv_raftstore::Leadership;
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
+use super::Executor;
 use super::cluster_clock::ClusterClock;
+use super::commit_failpoints::INHERIT_ANY_BOUND;
 use super::turns::Turns;
 
 /// How long a prewrite waits for the oracle before it goes in two phases.
@@ -31,41 +31,16 @@ const ORACLE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// that know no two phases to fall back to.
 pub(super) const ORACLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Under what a region is led: its leader's term, and the version of its bounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Leadership {
-    pub(super) region: RegionId,
-    pub(super) term: u64,
-    version: u64,
-}
-
-impl Leadership {
-    pub(super) fn of<V>(view: &RegionView<V>) -> Self {
-        Leadership { region: view.region.region_id(), term: view.term, version: view.epoch().version }
-    }
-
-    /// This store's leadership of `region`, if it believes to lead.
-    pub(super) fn here<E: Engine>(raftstore: &Raftstore<E>, region: RegionId) -> Option<Self> {
-        let state = raftstore.region(region)?.state;
-        (state.role == Role::Leader).then(|| Leadership {
-            region,
-            term: state.term,
-            version: state.region.epoch().version,
-        })
-    }
-
-    /// True if nobody has led these keys before.
-    pub(super) fn is_first(self) -> bool {
-        self.term == INITIAL_TERM + 1 && self.version <= 1
-    }
-}
-
 /// The timestamp that was drawn for a leadership, and when: all reads and all records before it lie at or below, and
 /// `max_ts` is no lower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Drawn {
     pub(super) timestamp: Timestamp,
     pub(super) at: Instant,
+    /// See [`Leadership::origin`].
+    origin: Leadership,
+    /// The earliest timestamp that was drawn since the origin began: the records of other leaders lie at or below.
+    pub(super) since_origin: Timestamp,
 }
 
 /// The leaderships for which a timestamp was drawn, the latest of each region.
@@ -105,30 +80,35 @@ impl MaxTsSync {
 
     /// Draws a timestamp for `leadership`, under which a view was taken before this call. Says nothing if it cannot:
     /// ask [`MaxTsSync::drawn`].
-    pub(super) async fn draw(&self, leadership: Leadership, in_memory_locks: &InMemoryLocks) {
+    pub(super) async fn draw<E: Engine>(&self, leadership: Leadership, executor: &Executor<E>) {
         if let Some(timestamp) = self.timestamp().await {
-            self.note_drawn(leadership, timestamp, in_memory_locks);
+            self.note_drawn(leadership, timestamp, executor);
         }
     }
 
     /// Takes a timestamp that was requested after `leadership` had begun. The first one stays: it is the lowest.
-    pub(super) fn note_drawn(&self, leadership: Leadership, timestamp: Timestamp, in_memory_locks: &InMemoryLocks) {
-        in_memory_locks.raise(timestamp);
+    pub(super) fn note_drawn<E: Engine>(&self, leadership: Leadership, timestamp: Timestamp, executor: &Executor<E>) {
+        executor.in_memory_locks.raise(timestamp);
+        let origin = leadership.origin(&executor.raftstore);
         let mut known = self.known.lock();
         if known.get(&leadership.region).is_none_or(|(known, _)| *known != leadership) {
-            known.insert(leadership.region, (leadership, Drawn { timestamp, at: Instant::now() }));
+            let mut earlier = [origin.region, leadership.region].into_iter().filter_map(|region| known.get(&region));
+            let continued = earlier.find(|(_, it)| it.origin == origin || failpoint::is_on(INHERIT_ANY_BOUND));
+            let since_origin = continued.map_or(timestamp, |(_, it)| it.since_origin);
+            known
+                .insert(leadership.region, (leadership, Drawn { timestamp, at: Instant::now(), origin, since_origin }));
         }
     }
 
     /// Waits for `write`, and draws a timestamp for `leadership` meanwhile: what writes in two phases does not need it,
     /// but whoever comes later has less to look up.
-    pub(super) async fn draw_during<W: Future + Send>(
+    pub(super) async fn draw_during<E: Engine, W: Future + Send>(
         &self,
         leadership: Leadership,
-        in_memory_locks: &InMemoryLocks,
+        executor: &Executor<E>,
         write: W,
     ) -> W::Output {
-        match select(pin!(self.draw(leadership, in_memory_locks)), pin!(write)).await {
+        match select(pin!(self.draw(leadership, executor)), pin!(write)).await {
             Either::Left(((), write)) => write.await,
             Either::Right((written, _)) => written,
         }

@@ -391,12 +391,12 @@ impl<E: Engine> Executor<E> {
     }
 
     /// What is known of the records in a view without looking, if a timestamp was `drawn` for its leadership: the clock
-    /// had not come to those of earlier leaders by then, and its own were noted as they were proposed.
+    /// had passed those of other leaders when this store came to lead the keys, and its own were noted when proposed.
     fn known_records(&self, drawn: Option<Drawn>) -> KnownRecords<'_> {
-        let Some(Drawn { timestamp, at }) = drawn else { return KnownRecords::NONE };
+        let Some(Drawn { timestamp, at, since_origin, .. }) = drawn else { return KnownRecords::NONE };
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let others_until = timestamp.later(ms(self.options.ahead_of_clock_max));
-        self.newest_records.known(others_until, others_until.later(ms(at.elapsed()) + 1))
+        let ahead_ms = ms(self.options.ahead_of_clock_max);
+        self.newest_records.known(since_origin.later(ahead_ms), timestamp.later(ahead_ms).later(ms(at.elapsed()) + 1))
     }
 
     /// Passes a command's result on, and notifies the node first if this machine has failed.

@@ -75,7 +75,7 @@ impl<E: Engine> Steps<E> for Locking<'_> {
         }
         // It must not keep old data on disk while the oracle is asked.
         drop(view);
-        Box::pin(executor.max_ts_sync.draw(leadership, &executor.in_memory_locks)).await;
+        Box::pin(executor.max_ts_sync.draw(leadership, executor)).await;
         Steps::<E>::view(&mut self.plain, executor, context).await
     }
 
@@ -297,7 +297,7 @@ impl<E: Engine> Executor<E> {
         // It must not keep old data on disk while the oracle is asked.
         drop(view);
         if drawn.is_none() || is_unavailable {
-            self.max_ts_sync.draw(leadership, &self.in_memory_locks).await;
+            self.max_ts_sync.draw(leadership, self).await;
         }
         if !self.clock_allows(command) {
             // Whatever it says, the clock has the last word below.

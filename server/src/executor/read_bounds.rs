@@ -74,7 +74,7 @@ impl<E: Engine> Executor<E> {
         }
         while sync.has_oracle() && began.elapsed() < BOUND_WAIT_MAX {
             if let Some(now) = sync.timestamp().await {
-                sync.note_drawn(leadership, now, &self.in_memory_locks);
+                sync.note_drawn(leadership, now, self);
                 return Ok(Some(at.max(now)));
             }
             sleep(ORACLE_PAUSE).await;
@@ -94,7 +94,7 @@ impl<E: Engine> Executor<E> {
             let is_open = |it: &&Leadership| self.raftstore.standby_mark(it.region).is_open();
             while undrawn.iter().any(|leadership| is_open(&leadership)) {
                 if let Some(now) = sync.ask(1).await {
-                    undrawn.iter().filter(is_open).for_each(|it| sync.note_drawn(*it, now, &self.in_memory_locks));
+                    undrawn.iter().filter(is_open).for_each(|it| sync.note_drawn(*it, now, self));
                     break;
                 }
                 sleep(ORACLE_PAUSE).await;

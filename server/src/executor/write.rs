@@ -129,9 +129,7 @@ impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
         applied: impl Future<Output = Result<(), RegionError>> + Send,
     ) -> Result<(), RegionError> {
         match self.undrawn {
-            Some(leadership) => {
-                executor.max_ts_sync.draw_during(leadership, &executor.in_memory_locks, applied).boxed().await
-            }
+            Some(leadership) => executor.max_ts_sync.draw_during(leadership, executor, applied).boxed().await,
             None => applied.await,
         }
     }

@@ -3,6 +3,7 @@
 
 use nokv_engine::{Cf, WriteBatch};
 use nokv_percolator::{KeyError, WriteKind, WriteRecord};
+use nokv_raftstore::{MergeRequest, NewRegion, PeerId, RegionExt as _, SplitRequest};
 
 use super::in_memory_locks::{commit, with_oracle};
 use super::*;
@@ -52,4 +53,30 @@ async fn another_clock_than_the_oracles_overlooks_nothing() {
     write_record(&rig, "k", hour + 20);
     assert_eq!(rig.prewrite("k", hour + 10).await.unwrap(), 1);
     assert_eq!(rig.prewrite("k", hour + 30).await.unwrap(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_bound_survives_splits_but_not_a_merge() {
+    let (rig, oracle) = with_oracle(ExecutorOptions { ahead_of_clock_max: Duration::ZERO, ..Default::default() }).await;
+    // Nobody can have written this record while the bound holds, so only a lookup finds it.
+    let looks_up = async |region, key| {
+        write_record(&rig, key, 500);
+        let command = Prewrite { commit_by: CommitBy::OnePhase, ..prewrite(&[key], 400) };
+        !rig.executor.prewrite(&context(region), command, Timestamp::ZERO).await.unwrap().errors.is_empty()
+    };
+    let epoch = |region| rig.raftstore.region(RegionId(region)).unwrap().state.region.epoch();
+    assert!(!looks_up(1, "a").await, "this store has led since 100");
+
+    oracle.0.store(900, Ordering::SeqCst);
+    for (parent, id, start) in [(1, 3, b"c"), (3, 4, b"e")] {
+        let start_key = Key::encode(start).into_encoded();
+        let new = vec![NewRegion { id: RegionId(id), start_key, peer_ids: vec![PeerId(100 + id)] }];
+        rig.raftstore.split(SplitRequest { region_id: RegionId(parent), epoch: epoch(parent), new }).await.unwrap();
+        rig.until_led(id).await;
+    }
+    assert_eq!([looks_up(4, "f").await, looks_up(1, "b").await, looks_up(3, "d").await], [false; 3]);
+
+    let (source, target) = (RegionId(2), RegionId(4));
+    rig.raftstore.merge(MergeRequest { source, source_epoch: epoch(2), target, target_epoch: epoch(4) }).await.unwrap();
+    assert!(looks_up(4, "x").await, "another store may have led the source until 1,000");
 }

@@ -10,6 +10,9 @@ use crate::keys::Distribution;
 use crate::limits::Part;
 use crate::workload::Workload;
 
+/// Placement takes this many split keys in one request.
+const REGIONS_MAX: u64 = 4_096;
+
 /// Benchmark a cluster, and compare it with another system or with the limits of the machine.
 #[derive(Args, Clone, Debug)]
 pub struct BenchArgs {
@@ -86,6 +89,11 @@ pub struct RunArgs {
     /// Number of keys.
     #[arg(long, default_value_t = 100_000)]
     pub keys: u64,
+    /// Split the keys evenly over this many regions before the run, on each NoKV target (default: do not split). The
+    /// cluster merges small regions again unless its `region-min-mib` is 0. With a raw workload, do not use a cluster
+    /// that serves TiKV's transactional clients: they cannot decode a boundary between raw keys.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=REGIONS_MAX))]
+    pub regions: Option<u64>,
     /// Key size in bytes; the key's number is padded with zeros.
     #[arg(long, default_value_t = 16, value_name = "BYTES")]
     pub key_bytes: usize,

@@ -128,6 +128,16 @@ pub fn key(number: u64, key_bytes: usize) -> Bytes {
     Bytes::from(format!("{side}{number:0width$}", width = key_bytes.saturating_sub(1)))
 }
 
+/// The first keys of the second to the last of `regions` regions that share `count` keys evenly.
+pub fn region_starts(regions: u64, count: u64, key_bytes: usize) -> Vec<Bytes> {
+    let low = count.div_ceil(2);
+    let start = |region: u64| {
+        let position = (u128::from(region) * u128::from(count) / u128::from(regions)) as u64;
+        key(if position < low { position * 2 } else { (position - low) * 2 + 1 }, key_bytes)
+    };
+    (1..regions).map(start).collect()
+}
+
 /// A prime above any sensible number of keys.
 const SCATTER: u128 = 0x9e37_79b9_7f51;
 
@@ -158,6 +168,17 @@ mod tests {
                 let expected = (first..100).step_by(2).take(8).map(|number| keys.key(number));
                 assert!(stored.range(keys.range(first, 8)).cloned().eq(expected), "from {first}");
             }
+        }
+    }
+
+    #[test]
+    fn regions_share_the_keys_evenly() {
+        for (regions, count) in [(1, 10), (2, 2), (3, 100), (7, 7), (256, 10_001)] {
+            let starts = region_starts(regions, count, 16);
+            let mut sizes = vec![0; starts.len() + 1];
+            (0..count).for_each(|number| sizes[starts.partition_point(|start| *start <= key(number, 16))] += 1);
+            assert_eq!(sizes.len() as u64, regions);
+            assert!(sizes.iter().all(|size| [count / regions, count.div_ceil(regions)].contains(size)), "{sizes:?}");
         }
     }
 

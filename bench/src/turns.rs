@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::args::RunArgs;
 use crate::drive::{self, Stretch};
 use crate::error::{BenchError, Result};
+use crate::keys;
 use crate::process::{Processors, Usage, load_average};
 use crate::recorder::Record;
 use crate::report;
@@ -59,10 +60,14 @@ impl Measured {
         if let Some(reason) = target.refuses(workload) {
             return Err(BenchError::Setting(reason));
         }
+        let failed = |reason: String| BenchError::Target { target: name.to_owned(), reason };
+        if let Some(regions @ 2..) = args.regions {
+            let split = target.split(keys::region_starts(regions, args.keys, args.key_bytes), workload.is_raw());
+            split.await.map_err(|reason| failed(format!("failed to split the regions: {reason}")))?;
+        }
         if !args.no_load {
             drive::load(target.as_ref(), name, args, workload.is_raw()).await?;
         }
-        let failed = |reason: String| BenchError::Target { target: name.to_owned(), reason };
         target.loaded(workload).await.map_err(failed)?;
         let (name, pids) = (name.to_owned(), pids.to_vec());
         Ok(Self { name, workload, pids, turns: Vec::new(), target: Arc::from(target) })
@@ -109,6 +114,9 @@ pub async fn run(args: RunArgs) -> Result<String> {
     let counts = [args.turns as u64, args.seconds, args.keys];
     if args.clients.iter().chain(&counts).any(|count| *count == 0) {
         return Err(BenchError::Setting("clients, turns, seconds and keys must be at least 1".to_owned()));
+    }
+    if args.regions > Some(args.keys) {
+        return Err(BenchError::Setting("--regions must not exceed --keys".to_owned()));
     }
     let args = Arc::new(args);
     let mut measured = vec![Measured::connect(&args.target, args.workload, &args.pids, &args).await?];

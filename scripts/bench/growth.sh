@@ -10,9 +10,11 @@ fi
 
 usage() {
   cat <<'END_OF_USAGE'
-Usage: scripts/bench/growth.sh [--only PART] [--seconds N] [--cold-keys N] [--steady-seconds N] [--out DIR]
+Usage: scripts/bench/growth.sh [--only PART] [--seconds N] [--regions N] [--cold-keys N] [--steady-seconds N]
+                               [--out DIR]
   --only PART         run only this part: values, clients, regions, cold or steady (default: all)
   --seconds N         duration of each measurement (default: 5)
+  --regions N         number of regions in all parts but "regions" (default: 256)
   --cold-keys N       number of keys in the part whose data exceeds memory (default: 10000000; 2.5 GB on each node)
   --steady-seconds N  duration of the steady part (default: 600)
   --out DIR           output directory, new or empty (default: a new one under artifacts/growth)
@@ -22,16 +24,16 @@ END_OF_USAGE
 
 PARTS=(values clients regions cold steady)
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-ONLY="" SECONDS_EACH=5 COLD_KEYS=10000000 STEADY_SECONDS=600 WORKDIR="" BENCH_PID=""
+ONLY="" SECONDS_EACH=5 REGIONS=256 COLD_KEYS=10000000 STEADY_SECONDS=600 WORKDIR="" BENCH_PID=""
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --only ONLY --seconds SECONDS_EACH --cold-keys COLD_KEYS --steady-seconds STEADY_SECONDS \
-  --out WORKDIR -- "$@"
+  --regions REGIONS --out WORKDIR -- "$@"
 [[ -z $ONLY || " ${PARTS[*]} " == *" $ONLY "* ]] || scenario_refuse "unknown part $ONLY; expected one of: ${PARTS[*]}"
 scenario_workdir growth
 mkdir "$WORKDIR/rows" "$WORKDIR/logs"
 CONFIG="$WORKDIR/topology.json"
-readonly ROOT ONLY SECONDS_EACH COLD_KEYS STEADY_SECONDS WORKDIR CONFIG
+readonly ROOT ONLY SECONDS_EACH REGIONS COLD_KEYS STEADY_SECONDS WORKDIR CONFIG
 # shellcheck source=scripts/lib/nodes.sh
 source "$ROOT/scripts/lib/nodes.sh"
 # shellcheck source=scripts/lib/build.sh
@@ -66,7 +68,7 @@ values() {
   for bytes in 16 256 4096 65536 1048576; do
     keys=$((200000000 / bytes)) clients=64
     ((keys <= 50000)) || keys=50000
-    begin 2
+    begin "$REGIONS"
     measure "put-$bytes-bytes" --workload raw-put --clients "$clients" --value-bytes "$bytes" --keys "$keys"
     measure "get-$bytes-bytes" --workload raw-get --clients "$clients" --value-bytes "$bytes" --keys "$keys" --no-load
   done
@@ -74,7 +76,7 @@ values() {
 
 clients() {
   local count load=()
-  begin 2
+  begin "$REGIONS"
   for count in 1 4 16 64 256 1024; do
     measure "put-$count-clients" --workload raw-put --clients "$count" --keys 100000 "${load[@]}"
     load=(--no-load)
@@ -93,7 +95,7 @@ regions() {
 
 # More data than the engine's caches hold, read and written after a restart. Transactions load it: a thousand keys each.
 cold() {
-  begin 2
+  begin "$REGIONS"
   measure warm-get-at --workload get-at --clients 64 --keys "$COLD_KEYS"
   nodes_stop_all
   # Where this is not allowed, the system's own cache stays warm.
@@ -109,7 +111,7 @@ cold() {
 # due once an answer takes twice as long as there, and what waits for a client is no stall of the servers.
 steady() {
   local peak
-  begin 2
+  begin "$REGIONS"
   measure steady-peak --workload raw-put --clients 64 --keys 100000
   peak=$(python3 -B "$GROWTH" rate "$WORKDIR/rows/steady-peak.json")
   MEASURE_SECONDS=$STEADY_SECONDS measure "steady-${STEADY_SECONDS}s" --workload raw-put --clients 512 --keys 100000 \

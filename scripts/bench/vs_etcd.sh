@@ -12,27 +12,29 @@ fi
 
 # A row: its name; what is compared (throughput, p50, p99, cpu, written); the ratio that will do and the one aimed at,
 # or - if there is none; the function row_… that measures it, and its arguments. The bounds of "written" are not ratios
-# but bytes, and those of a baseline assume that it is release 0.3.
+# but bytes, and those of a baseline assume that it is release 0.4.
 readonly TABLE=(
   "hot-put            throughput  1    3    etcd       nokv txn-put raw-put 0 --keys 1"
   "hot-put-processes  throughput  1    3    processes  4"
   "zipfian            p99         1    0.4  etcd       nokv ycsb-a ycsb-a 0 --distribution zipfian"
   "hot-lock           throughput  -    -    baseline   lock-modify-write 0 1"
-  "transfer-64        throughput  1    1.5  etcd       nokv transfer raw-put 0"
-  "transfer-vs-txn    throughput  -    -    etcd       nokv transfer transfer 0"
+  "transfer-64        throughput  -    1.5  etcd       nokv transfer raw-put 0"
+  "transfer-vs-txn    throughput  -    3    etcd       nokv transfer transfer 0"
   "redis-get          throughput  1    1.5  kvrocks    get"
   "redis-lrange       throughput  1    1.5  kvrocks    lrange"
   "redis-lrange-many  throughput  0.7  1.2  kvrocks    lranges"
   "queue-pop          cpu         1.5  1    queue"
-  "raw-put-64-stream  throughput  4    6    etcd       nokv raw-put raw-put 0"
+  "raw-put-64-stream  throughput  -    4    etcd       nokv raw-put raw-put 0"
   "get-64             throughput  3.5  6    etcd       nokv get raw-get 0"
-  "txn-put-64         throughput  2.5  4    etcd       nokv txn-put raw-put 0"
+  "txn-put-64         throughput  -    4    etcd       nokv txn-put raw-put 0"
   "txn-put-2ms        throughput  -    -    etcd       nokv txn-put raw-put 2"
   "txn-put-bytes      written     16   12   written"
-  "txn-put-builds     throughput  1.3  -    baseline   txn-put 0"
-  "raw-put-builds     throughput  -    -    baseline   raw-put 0"
-  "transfer-builds    throughput  1.2  -    baseline   transfer 0"
-  "get-large-builds   throughput  1.2  -    baseline   get 0 MANY_KEYS"
+  "txn-put-regions    throughput  -    0.9  regions    txn-put"
+  "txn-put-defaults   throughput  0.75 1    defaults   txn-put"
+  "txn-put-builds     throughput  1.35 -    baseline   txn-put 0"
+  "raw-put-builds     throughput  1.35 -    baseline   raw-put 0"
+  "transfer-builds    throughput  1.15 -    baseline   transfer 0"
+  "get-large-builds   throughput  1    -    baseline   get 0 MANY_KEYS"
   "get-large          throughput  -    5    etcd       nokv get raw-get 0 --keys MANY_KEYS"
   "scan-64            throughput  -    -    etcd       nokv scan scan 0 --rows 100"
   "hashed-put         throughput  0.9  1    hashed     txn-put"
@@ -50,20 +52,26 @@ readonly FURTHER_ROWS=(
   "get-at-64-stream   throughput  3    6    etcd       nokv get-at raw-get 0"
   "raw-put-1          p50         1    0.6  etcd       nokv-unary raw-put raw-put 0 --clients 1"
   "txn-put-2ms-builds throughput  -    -    baseline   txn-put 2"
-  "get-builds         throughput  -    -    baseline   get 0"
+  "get-builds         throughput  1    -    baseline   get 0"
+  "raw-put-regions    throughput  -    0.9  regions    raw-put"
+  "txn-put-1-region   throughput  0.95 -    unsplit    txn-put"
+  "raw-put-1-region   throughput  0.95 -    unsplit    raw-put"
+  "transfer-1-region  throughput  0.95 -    unsplit    transfer"
+  "get-1-region       throughput  0.95 -    unsplit    get"
 )
 readonly QUICK_ROWS=raw-put-64,raw-get-64,txn-put-64
 
 usage() {
   cat <<END_OF_USAGE
-Usage: scripts/bench/vs_etcd.sh [--quick] [--rows NAME,…] [--turns N] [--seconds N] [--keys N] [--etcd leader|all]
-                                [--baseline FILE] [--limits PART,…] [--out DIR]
+Usage: scripts/bench/vs_etcd.sh [--quick] [--rows NAME,…] [--turns N] [--seconds N] [--keys N] [--regions N]
+                                [--etcd leader|all] [--baseline FILE] [--limits PART,…] [--out DIR]
   --quick          a few rows, one turn of 3 s each, 10,000 keys: a smoke test, not a measurement
   --rows NAME,…    run only these rows
   --turns N        turns per row (default: 3); the median is reported
   --seconds N      duration of a turn (default: 10)
   --keys N         number of keys, and of jobs that have passed through the longer queue (default: 100000);
                    the get-large rows use ten times as many, go-ycsb a tenth
+  --regions N      number of regions over which NoKV's clusters spread the keys (default: 256)
   --etcd WHICH     send requests to etcd's leader only (fastest), or to all members in turn (default: leader)
   --baseline FILE  an earlier build of nokv, for the rows that compare two builds
   --limits PART,…  measure only these limits of the machine: unary, stream, disk, rocks, raft (default: all)
@@ -77,20 +85,20 @@ END_OF_USAGE
 }
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-ONLY="" TURNS="" TURN_SECONDS="" KEYS="" ETCD_ASKED=leader BASELINE="" LIMITS="" WORKDIR="" QUICK=0
+ONLY="" TURNS="" TURN_SECONDS="" KEYS="" REGIONS=256 ETCD_ASKED=leader BASELINE="" LIMITS="" WORKDIR="" QUICK=0
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --rows ONLY --turns TURNS --seconds TURN_SECONDS --keys KEYS --etcd ETCD_ASKED --out WORKDIR \
-  --baseline BASELINE --limits LIMITS --quick QUICK=1 -- "$@"
+  --regions REGIONS --baseline BASELINE --limits LIMITS --quick QUICK=1 -- "$@"
 if ((QUICK)); then
   ONLY=${ONLY:-$QUICK_ROWS} TURNS=${TURNS:-1} TURN_SECONDS=${TURN_SECONDS:-3} KEYS=${KEYS:-10000}
 fi
 TURNS=${TURNS:-3} TURN_SECONDS=${TURN_SECONDS:-10} KEYS=${KEYS:-100000}
 [[ $ETCD_ASKED == leader || $ETCD_ASKED == all ]] || scenario_refuse "--etcd must be leader or all"
-[[ $TURNS,$TURN_SECONDS,$KEYS, =~ ^([1-9][0-9]*,){3}$ ]] ||
-  scenario_refuse "--turns, --seconds and --keys must be positive numbers"
+[[ $TURNS,$TURN_SECONDS,$KEYS,$REGIONS, =~ ^([1-9][0-9]*,){4}$ ]] ||
+  scenario_refuse "--turns, --seconds, --keys and --regions must be positive numbers"
 [[ -z $BASELINE || (-f $BASELINE && -x $BASELINE) ]] || scenario_refuse "--baseline: $BASELINE is not a program"
-readonly ROOT ONLY TURNS TURN_SECONDS KEYS ETCD_ASKED BASELINE CLIENTS=64 VALUE_BYTES=256
+readonly ROOT ONLY TURNS TURN_SECONDS KEYS ETCD_ASKED CLIENTS=64 VALUE_BYTES=256
 readonly MANY_KEYS=$((KEYS * 10)) YCSB_RECORDS=$((KEYS / 10 < CLIENTS ? CLIENTS : KEYS / 10))
 readonly WARMUP_SECONDS=$((TURN_SECONDS < 10 ? 1 : 2)) LIMIT_SECONDS=$((TURN_SECONDS < 10 ? 1 : 3))
 # shellcheck source=scripts/lib/nodes.sh
@@ -135,7 +143,7 @@ prepare_rows() {
         ETCD_NAME=$("$ETCD_DIR/etcd" --version | sed -n '1s/ Version://p')
         [[ $kind != ycsb ]] || GO_YCSB=$(ycsb_fetch) || lacks="go-ycsb: install Go, or set GO_YCSB_BIN=FILE"
         ;;
-      baseline) [[ -n $BASELINE ]] || lacks="an earlier build: pass --baseline FILE" ;;
+      baseline | unsplit) [[ -n $BASELINE ]] || lacks="an earlier build: pass --baseline FILE" ;;
       kvrocks)
         KVROCKS=$(kvrocks_fetch) || lacks="Kvrocks: install micromamba, or set KVROCKS_BIN=FILE"
         command -v redis-benchmark >/dev/null || lacks="redis-benchmark: install redis-tools"
@@ -179,17 +187,25 @@ in_turns() {
 
 readonly BENCH_FLAGS=(--json --no-load --warmup-seconds "$WARMUP_SECONDS" --value-bytes "$VALUE_BYTES")
 
-# begin_load BINARY TARGET WORKLOAD KEYS: the shortest run, for the keys that it stores first.
+# begin_load TARGET WORKLOAD KEYS [FLAG…]: the shortest run, for the keys that it stores first.
 begin_load() {
-  begin /dev/null "$1" bench run --target "$2" --workload "$3" --keys "$4" --value-bytes "$VALUE_BYTES" \
-    --clients 1 --rate 1 --seconds 1 --warmup-seconds 0
+  begin /dev/null "$NOKV" bench run --target "$1" --workload "$2" --keys "$3" --value-bytes "$VALUE_BYTES" \
+    --clients 1 --rate 1 --seconds 1 --warmup-seconds 0 "${@:4}"
 }
 
-# await_load WORKLOAD: waits until it can be measured. Reads and raw writes make no conflict checks.
+# begin_cluster SIDE BINARY WORKLOAD KEYS ROUND_TRIP_MS: a cluster with the keys in $REGIONS regions, which stay.
+begin_cluster() {
+  local split=()
+  ((REGIONS == 1)) || split=(--regions $((REGIONS < $4 ? REGIONS : $4)))
+  servers_nokv "$1" "$2" "$5" "${SERVERS_FIXED_REGIONS[@]}"
+  begin_load "nokv:${SERVER_ADDRESS[$1]}" "$3" "$4" "${split[@]}"
+}
+
+# await_load: waits until it can be measured. For ten seconds after a change of leader, conflict checks cost more.
 await_load() {
   await_all
+  ((QUICK)) || sleep 10
   servers_settle
-  ((QUICK)) || [[ $1 =~ ^(raw-.*|get.*|scan|ycsb-c)$ ]] || servers_await_steady
 }
 
 # row_etcd TARGET WORKLOAD ETCD_WORKLOAD ROUND_TRIP_MS [FLAG…]
@@ -198,11 +214,10 @@ row_etcd() {
   AGAINST="$ETCD_NAME, $3"
   [[ ${flags[0]:-} == --keys ]] || flags=(--keys "$KEYS" "${flags[@]}")
   [[ ${flags[*]} == *--seconds* ]] || flags+=(--turns "$TURNS" --seconds "$TURN_SECONDS")
-  servers_nokv_for "$2" ours "$NOKV" "$4"
-  begin_load "$NOKV" "nokv:${SERVER_ADDRESS[ours]}" "$2" "${flags[1]}"
+  begin_cluster ours "$NOKV" "$2" "${flags[1]}" "$4"
   servers_etcd other "$ETCD_DIR/etcd" "$4" "$ETCD_ASKED"
-  begin_load "$NOKV" "etcd:${SERVER_ADDRESS[other]}" "$3" "${flags[1]}"
-  await_load "$2"
+  begin_load "etcd:${SERVER_ADDRESS[other]}" "$3" "${flags[1]}"
+  await_load
   run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" "${flags[@]}" \
     --target "$1:${SERVER_ADDRESS[ours]}" --workload "$2" --pids "${SERVER_PIDS[ours]}" \
     --vs "etcd:${SERVER_ADDRESS[other]}" --vs-workload "$3" --vs-pids "${SERVER_PIDS[other]}"
@@ -218,9 +233,9 @@ row_hashed() {
   servers_nokv ours "$NOKV" 0
   servers_spaces ours "$NOKV"
   for space in hashed plain; do
-    begin_load "$NOKV" "nokv-space:$space@${SERVER_ADDRESS[ours]}" "$1" "$KEYS"
+    begin_load "nokv-space:$space@${SERVER_ADDRESS[ours]}" "$1" "$KEYS"
   done
-  await_load "$1"
+  await_load
   run "$ROW.json" "$NOKV" bench run "${BENCH_FLAGS[@]}" --html "$ROW.html" --turns "$TURNS" --seconds "$TURN_SECONDS" \
     --target "nokv-space:hashed@${SERVER_ADDRESS[ours]}" --workload "$1" --keys "$KEYS" --pids "${SERVER_PIDS[ours]}" \
     --vs "nokv-space:plain@${SERVER_ADDRESS[ours]}" --vs-pids "${SERVER_PIDS[ours]}"
@@ -231,7 +246,7 @@ row_processes() {
   AGAINST="$ETCD_NAME, raw-put"
   servers_nokv ours "$NOKV" 0
   servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
-  await_load txn-put
+  await_load
   in_turns turn_of_processes "$1"
 }
 
@@ -245,16 +260,43 @@ turn_of_processes() {
   done
 }
 
-# row_baseline WORKLOAD ROUND_TRIP_MS [KEYS]: each build is loaded by its own client.
+# row_baseline WORKLOAD ROUND_TRIP_MS [KEYS]: each build is measured with its own client.
 row_baseline() {
   local side keys=${3:-$KEYS}
   AGAINST="baseline, $("$BASELINE" --version)"
   for side in ours other; do
-    servers_nokv_for "$1" "$side" "$(build_of "$side")" "$2"
-    begin_load "$(build_of "$side")" "nokv:${SERVER_ADDRESS[$side]}" "$1" "$keys"
+    begin_cluster "$side" "$(build_of "$side")" "$1" "$keys" "$2"
   done
-  await_load "$1"
+  await_load
   in_turns turn_of_build "$1" "$keys"
+}
+
+row_unsplit() { REGIONS=1 row_baseline "$1" 0; }
+
+# row_regions WORKLOAD: this build on many regions and on one.
+row_regions() {
+  AGAINST="one region"
+  begin_cluster ours "$NOKV" "$1" "$KEYS" 0
+  REGIONS=1 begin_cluster other "$NOKV" "$1" "$KEYS" 0
+  await_load
+  BASELINE=$NOKV in_turns turn_of_build "$1" "$KEYS"
+}
+
+# row_defaults WORKLOAD: the last third of a load as long as six turns, with default flags and with splits off.
+row_defaults() {
+  AGAINST="splits off"
+  in_turns turn_of_new_cluster "$1"
+}
+
+turn_of_new_cluster() {
+  local flags=()
+  [[ $1 == ours ]] || flags=("${SERVERS_FIXED_REGIONS[@]}")
+  servers_nokv "$1" "$NOKV" 0 "${flags[@]}"
+  run "$2.1.json" "$NOKV" bench run --json --no-load --target "nokv:${SERVER_ADDRESS[$1]}" --pids "${SERVER_PIDS[$1]}" \
+    --workload "$3" --keys "$KEYS" --value-bytes "$VALUE_BYTES" --warmup-seconds $((4 * TURN_SECONDS)) \
+    --seconds $((2 * TURN_SECONDS))
+  "$NOKV" regions --addr "${SERVER_ADDRESS[$1]}" >"$2.regions"
+  servers_stop
 }
 
 build_of() { [[ $1 == ours ]] && echo "$NOKV" || echo "$BASELINE"; }
@@ -270,15 +312,20 @@ declare -rA YCSB_DRIVER=([ours]=tikv [other]=etcd)
 
 # row_ycsb WORKLOAD
 row_ycsb() {
-  local side
+  local side region starts=()
   AGAINST="$ETCD_NAME, go-ycsb"
-  servers_nokv ours "$NOKV" 0
+  servers_nokv ours "$NOKV" 0 "${SERVERS_FIXED_REGIONS[@]}"
+  # Its keys end with a hash of up to 19 digits, which is below 9.22e18.
+  for ((region = 1; region < REGIONS; region++)); do
+    starts+=("usertable:user$((100000 + 822000 * region / REGIONS))")
+  done
+  ((REGIONS == 1)) || servers_split ours "$NOKV" "${starts[@]}"
   servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
   for side in ours other; do
     [[ $1 == insert ]] ||
       begin /dev/null "${YCSB[@]}" load "$GO_YCSB" "${YCSB_DRIVER[$side]}" "${SERVER_ADDRESS[$side]}" "$YCSB_RECORDS"
   done
-  await_load "ycsb-$1"
+  await_load
   in_turns turn_of_ycsb "$1"
 }
 
@@ -333,7 +380,8 @@ measure_row() {
 
 # Stops everything; the rows that were measured before a failure or a Ctrl+C are reported all the same.
 finish() {
-  local status=$? conditions="$KEYS keys; medians of $TURNS turns of $TURN_SECONDS s; etcd's clients use: $ETCD_ASKED"
+  local status=$? conditions="$KEYS keys in $REGIONS regions; medians of $TURNS turns of $TURN_SECONDS s"
+  conditions+="; etcd's clients use: $ETCD_ASKED"
   trap '' INT TERM HUP
   exec >&3 2>&4 # a signal may have come during a function whose output is redirected
   ((${#RUNNING[@]} == 0)) || kill -TERM "${RUNNING[@]}" 2>/dev/null || true

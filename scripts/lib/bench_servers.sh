@@ -7,7 +7,9 @@
 declare -A SERVER_PIDS=()    # name -> its process ids, separated by commas
 declare -A SERVER_ADDRESS=() # name -> where its clients connect
 LISTEN=() ADVERTISE=()       # the ports of the cluster that was started last
-SERVERS_ELECTED=0            # $SECONDS when NoKV's newest region got its leader
+# With these, NoKV neither splits nor merges regions by itself.
+# shellcheck disable=SC2034
+readonly SERVERS_FIXED_REGIONS=(--region-min-mib 0 --region-max-mib 0 --hot-flow-kib 0)
 
 # servers_ports COUNT: free ports, one a line.
 servers_ports() { python3 -B "$NODES_LIB/topology.py" free-addresses "$1" | sed 's/^[^:]*:\([0-9]*\) .*/\1/'; }
@@ -64,21 +66,13 @@ servers_nokv() {
   done
   SERVER_ADDRESS[$1]=127.0.0.1:${LISTEN[0]}
   servers_await "$1" "$2" regions --addr "${SERVER_ADDRESS[$1]}" --timeout 2 >"$WORKDIR/logs/$1.regions"
-  SERVERS_ELECTED=$SECONDS
 }
 
-# servers_nokv_for WORKLOAD NAME BINARY ROUND_TRIP_MS: the same, with the regions that a workload of `nokv bench` needs.
-servers_nokv_for() {
+# servers_split NAME BINARY KEY…: splits the only region of a new cluster.
+servers_split() {
   local region
-  if [[ $1 == transfer ]]; then
-    # Its accounts are on both sides of m, in regions that are small enough to be merged again.
-    servers_nokv "${@:2}" --region-min-mib 0
-    region=$(awk '$1 ~ /^[0-9]+$/ { print $1; exit }' "$WORKDIR/logs/$2.regions")
-    "$3" region split --addr "${SERVER_ADDRESS[$2]}" "$region" m >"$WORKDIR/logs/$2.split"
-    SERVERS_ELECTED=$SECONDS
-  else
-    servers_nokv "${@:2}"
-  fi
+  region=$(awk '$1 ~ /^[0-9]+$/ { print $1; exit }' "$WORKDIR/logs/$1.regions")
+  "$2" region split --addr "${SERVER_ADDRESS[$1]}" "$region" "${@:3}" >"$WORKDIR/logs/$1.split"
 }
 
 # servers_spaces NAME BINARY: creates the spaces "plain" and "hashed", and waits until the second has three leaders.
@@ -86,7 +80,6 @@ servers_spaces() {
   "$2" space create plain --addr "${SERVER_ADDRESS[$1]}" >/dev/null
   "$2" space create hashed --shard-by hash --addr "${SERVER_ADDRESS[$1]}" >/dev/null
   servers_await "$1" servers_share_space "$@"
-  SERVERS_ELECTED=$SECONDS
 }
 
 servers_share_space() {
@@ -148,17 +141,12 @@ servers_settle() {
   done
 }
 
-# Waits out the first ten seconds of NoKV's leaders, in which conflict checks cost more than they do later.
-servers_await_steady() {
-  while ((SECONDS < SERVERS_ELECTED + 10)); do sleep 0.2; done
-}
-
 # Prints the CPU time of all servers, in hundredths of a second.
 servers_cpu_ticks() {
   local pid pids=${SERVER_PIDS[*]}
   for pid in ${pids//,/ }; do
     echo "$(<"/proc/$pid/stat")"
-  done | awk '{ sub(/.*\)/, ""); ticks += $12 + $13 } END { print ticks }'
+  done | awk '{ sub(/.*\)/, ""); ticks += $12 + $13 } END { print ticks + 0 }'
 }
 
 # Kills all servers and removes their data, which a graceful shutdown would only save. Fails if one has panicked.

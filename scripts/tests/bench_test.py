@@ -98,16 +98,18 @@ class Baseline(unittest.TestCase):
         return [build.with_suffix(".calls").read_text() for build in (ours, other)]
 
     def test_gets_find_their_keys_and_each_turn_reads_others(self):
-        for calls in self.calls("get-large-builds"):
+        for calls, loads in zip(self.calls("get-large-builds"), (2, 0)):
             runs = [call.split() for call in calls.splitlines() if call.startswith("bench run")]
-            self.assertEqual(["--no-load" in run for run in runs], [False, True, True, True])
+            self.assertEqual(["--no-load" in run for run in runs], [False] * loads + [True] * 3)
             self.assertEqual({run[run.index("--keys") + 1] for run in runs}, {"500"})
-            self.assertEqual(len({run[run.index("--seed") + 1] for run in runs[1:]}), 3)
+            self.assertEqual(len({run[run.index("--seed") + 1] for run in runs[loads:]}), 3)
 
-    def test_transfers_span_two_regions(self):
-        for calls in self.calls("transfer-builds"):
-            self.assertEqual(calls.count("--region-min-mib 0"), 3)
-            self.assertRegex(calls, r"region split --addr \S+ 7 m\nbench run")
+    def test_this_build_splits_both_clusters_and_their_regions_stay(self):
+        for row, splits in ("get-large-builds", ["256"] * 2), ("transfer-builds", ["50"] * 2), ("get-1-region", []):
+            ours, other = self.calls(row)
+            self.assertEqual([call.split()[-1] for call in ours.splitlines() if "--regions" in call], splits)
+            self.assertNotIn("--regions", other)
+            self.assertEqual((ours + other).count("--region-min-mib 0 --region-max-mib 0 --hot-flow-kib 0"), 6)
 
 
 class Ycsb(unittest.TestCase):

@@ -39,6 +39,11 @@ pub trait Target: Send + Sync {
         async {}.boxed()
     }
 
+    /// Makes a region begin at each of these keys, if the target has regions; `raw` as for [`Target::load`].
+    fn split(&self, _starts: Vec<Bytes>, _raw: bool) -> BoxFuture<'_, std::result::Result<(), String>> {
+        async { Ok(()) }.boxed()
+    }
+
     /// Stores many keys at once, before the run; `raw` = as non-transactional ones.
     fn load(&self, pairs: Vec<(Bytes, Bytes)>, raw: bool) -> BoxFuture<'_, std::result::Result<(), String>>;
 

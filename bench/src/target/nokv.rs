@@ -12,6 +12,8 @@ use nokv_client::{
     Options, PlacementDirectory, PlacementLink, PlacementOracle, Rpc, ScanRange, StreamOptions, StreamRpc, Timestamp,
     Tls, TlsError, Token, Topology, Transport, saved_text,
 };
+use nokv_percolator::Key;
+use nokv_proto::pdpb::SplitAndScatterRegionsRequest;
 
 use super::{Outcome, RETRIES_MAX, Target, load_concurrency};
 use crate::error::{BenchError, Result};
@@ -159,6 +161,23 @@ impl Target for Nokv {
 
     fn rest(&self) -> BoxFuture<'_, ()> {
         self.client.drain().boxed()
+    }
+
+    fn split(&self, starts: Vec<Bytes>, raw: bool) -> BoxFuture<'_, std::result::Result<(), String>> {
+        async move {
+            let bound = |key: Bytes| if raw { key } else { Key::encode(&key).into_encoded() };
+            let bounds: Vec<_> = starts.into_iter().map(bound).collect();
+            let split = self.client.call_placement("split", |leader| {
+                let (header, split_keys) = (Some(leader.header()), bounds.clone());
+                let request = SplitAndScatterRegionsRequest { header, split_keys, ..Default::default() };
+                async move { leader.client().split_and_scatter_regions(request).await }
+            });
+            match split.await.map_err(|error| error.to_string())?.split_finished_percentage {
+                100 => Ok(()),
+                percent => Err(format!("only {percent} % of the splits finished in time; run the command again")),
+            }
+        }
+        .boxed()
     }
 
     fn load(&self, pairs: Vec<(Bytes, Bytes)>, raw: bool) -> BoxFuture<'_, std::result::Result<(), String>> {

@@ -72,6 +72,10 @@ impl Target for InSpace {
         self.client.drain().boxed()
     }
 
+    fn split(&self, _: Vec<Bytes>, _: bool) -> BoxFuture<'_, std::result::Result<(), String>> {
+        async { Err("--regions does not apply to a space; create the space with shards instead".to_owned()) }.boxed()
+    }
+
     fn load(&self, pairs: Vec<(Bytes, Bytes)>, _raw: bool) -> BoxFuture<'_, Result<(), String>> {
         async move { self.write(self.space().await?, &pairs).await.map_err(|error| error.to_string()) }.boxed()
     }

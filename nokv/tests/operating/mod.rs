@@ -4,6 +4,7 @@
 
 mod advertise;
 mod backup_locations;
+mod bench;
 mod changes;
 mod commit_order;
 mod degraded;

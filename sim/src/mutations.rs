@@ -105,7 +105,7 @@ pub const MUTATIONS: [Mutation; 159] = [
     mutation(commits::IGNORE_RESOLVED_READS, "sites_semi_sync", 40),
     mutation(commits::IGNORE_NEWEST_READS, "server: single reads", 40),
     mutation(commits::IGNORE_EARLIER_LEADERS, "locks_transfers", 40),
-    mutation(commits::INHERIT_ANY_BOUND, "locks_transfers", 200),
+    mutation(commits::INHERIT_ANY_BOUND, "locks_transfers", 40),
     mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
     mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
     mutation(nokv_server::failpoints::NAME_UNKNOWN_LEADER, "server: placement", 200),

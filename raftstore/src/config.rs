@@ -36,7 +36,7 @@ pub struct Config {
     /// is committed, so that several entries share a message and a write. Saves CPU and disks where many clients write;
     /// costs waiting where a needed follower fails, or for reads from replicas. Default 0.
     pub follower_lag_max: Duration,
-    /// Fewest writes in an iteration of a raft loop, over all regions, for followers to be deferred: with fewer, CPU is
+    /// Fewest writes in a batch of a raft loop, over all regions, for followers to be deferred: with fewer, CPU is
     /// not what the writes wait for. Default 2.
     pub defer_batch_size_min: usize,
     /// Largest raft append message in bytes (one entry may exceed it). Default 1 MiB.

@@ -82,7 +82,7 @@ fn on_one_region() {
 
 #[test]
 fn on_four_regions() {
-    check(4, few_cores(), [0.6, 0.36, 0.2, 1.25, 24.0, 0.7, 0.7]);
+    check(4, few_cores(), [0.36, 0.19, 0.14, 1.1, 21.0, 0.63, 0.63]);
 }
 
 #[test]

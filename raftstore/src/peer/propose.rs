@@ -10,6 +10,7 @@ use crate::digests::proposed_entry;
 use crate::entry::{WRITE_HEADER_BYTES, begins_instructed_write, feature_of};
 use crate::marks::Instruction;
 use crate::request::{Proposal, Waiter};
+use crate::store::Deferral;
 use crate::{MonotonicTime, RegionError, RegionExt};
 
 /// By so much a write with an instruction may exceed the limit of an entry. A restore or a standby must be able to
@@ -97,7 +98,7 @@ impl Peer {
 
     /// Hands the waiting proposals to raft, as entries of about the target size. `observe` has run: if this peer lost
     /// its leadership since they were taken in, they are gone, so that raft never forwards one.
-    pub(super) fn flush_proposals(&mut self, now: MonotonicTime) {
+    pub(super) fn flush_proposals(&mut self, now: MonotonicTime, deferral: &mut Deferral) {
         if !self.has_due_proposals() {
             return;
         }
@@ -108,6 +109,7 @@ impl Peer {
         let last = self.raw.raft.raft_log.last_index();
         // All may have been refused. An older entry must not count as sent now.
         if last > before {
+            deferral.note_proposed(&self.config);
             self.lease.appended(last, now);
             self.round_trip.appended(last, now);
         }

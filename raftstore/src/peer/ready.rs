@@ -36,7 +36,7 @@ impl Peer {
 
     fn collect_ready(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.observe();
-        self.flush_proposals(now);
+        self.flush_proposals(now, &mut batch.deferral);
         self.publish_pipeline_full();
         self.ask_quorum(now);
         if let Some((index, term)) = self.apply.take_compaction() {

@@ -19,7 +19,9 @@ const RELEASES_PER_LAG: u32 = 5;
 /// The loop's part in deferring, as its peers see it during an iteration.
 #[derive(Debug, Default)]
 pub(crate) struct Deferral {
-    /// Writes of the newest iterations: see [`Deferral::note_writes`].
+    /// Writes that have arrived since the last entry was proposed.
+    pub(super) arrived: usize,
+    /// Writes of the newest batches: see [`Deferral::note_proposed`].
     writes: usize,
     /// Stores that were late with an acknowledgement, the most recent last.
     late: Vec<StoreId>,
@@ -28,11 +30,12 @@ pub(crate) struct Deferral {
 }
 
 impl Deferral {
-    /// Notes the writes of an iteration. If the store paces its batches, they count as at least half of those before:
-    /// a straggler between large batches must not cost every follower a sync.
-    pub(super) fn note_writes(&mut self, writes: usize, config: &Config) {
-        if writes > 0 {
-            self.writes = writes.max(if config.sync_interval.is_zero() { 0 } else { self.writes / 2 });
+    /// Notes that the writes which have arrived form a batch. If the store paces its batches, they count as at least
+    /// half of those before: a straggler between large batches must not cost every follower a sync.
+    pub(crate) fn note_proposed(&mut self, config: &Config) {
+        if self.arrived > 0 {
+            let earlier = if config.sync_interval.is_zero() { 0 } else { self.writes / 2 };
+            self.writes = std::mem::take(&mut self.arrived).max(earlier);
         }
     }
 

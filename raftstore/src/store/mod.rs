@@ -38,8 +38,6 @@ pub struct Store {
     dirty: BTreeSet<RegionId>,
     visits: u64,
     next_tick: MonotonicTime,
-    /// Writes that were taken in since the last ready batch.
-    writes: usize,
     deferral: Deferral,
     release: deferral::ReleaseTimer,
     pacing: pacing::Pacing,
@@ -73,7 +71,6 @@ impl Store {
             dirty,
             visits: 0,
             next_tick,
-            writes: 0,
             deferral: Deferral::default(),
             release: deferral::ReleaseTimer::default(),
             pacing: pacing::Pacing::default(),
@@ -252,9 +249,6 @@ impl Store {
         batch.apply.append(&mut self.tasks);
         self.end_batch(now);
         self.visits += self.dirty.len() as u64;
-        if self.pacing.until.is_none() {
-            self.deferral.note_writes(std::mem::take(&mut self.writes), &self.context.config);
-        }
         std::mem::swap(&mut self.deferral, &mut batch.deferral);
         let visited = std::mem::take(&mut self.dirty).into_iter().try_for_each(|region| self.visit(region, now, batch));
         std::mem::swap(&mut self.deferral, &mut batch.deferral);
@@ -320,7 +314,7 @@ impl Store {
         let Some(peer) = self.peers.get_mut(&region) else {
             return waiter.notify(Err(RegionError::RegionNotFound { region }));
         };
-        self.writes += 1;
+        self.deferral.arrived += 1;
         self.pacing.queue(&mut self.dirty).insert(region);
         peer.wake();
         peer.propose(proposal, waiter);

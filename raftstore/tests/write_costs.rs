@@ -32,7 +32,10 @@ fn totals(cluster: &mut Cluster) -> [u64; 7] {
         [counts.messages, counts.frames, counts.syncs, node.parts.store.visits(), 0, counts.iterations, counts.wake_ups]
     });
     let of_thread = [0, 0, 0, 0, nokv_growth::allocations(), 0, 0];
-    of_stores.fold(of_thread, |sums, counts| std::array::from_fn(|at| sums[at] + counts[at]))
+    of_stores.fold(of_thread, |mut sums, counts| {
+        sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+        sums
+    })
 }
 
 /// Has the clients write to random regions, and fails if a count for each write is above its bound.
@@ -48,7 +51,7 @@ fn check(regions: u16, config: Config, bounds: [f64; 7]) {
     let mut random = fastrand::Rng::with_seed(7);
     let mut put = |cluster: &mut Cluster| {
         let (number, mut batch) = (random.u16(..regions), WriteBatch::new());
-        let (store, state) = &leaders[usize::from(number)];
+        let (store, state) = leaders.get(usize::from(number)).expect("every region has a leader");
         batch.put(Cf::Raw, &number.to_be_bytes(), &[7; 256]);
         cluster.node(*store).propose(state.region.id, state.term, state.region.epoch(), batch)
     };
@@ -64,8 +67,8 @@ fn check(regions: u16, config: Config, bounds: [f64; 7]) {
         }
     }
     let after = totals(&mut cluster);
-    let costs: [f64; 7] = std::array::from_fn(|at| (after[at] - before[at]) as f64 / f64::from(writes));
-    let shown: Vec<_> = NAMES.iter().zip(costs).map(|(name, cost)| format!("{cost:.3} {name}")).collect();
+    let costs = after.iter().zip(before).map(|(after, before)| (after - before) as f64 / f64::from(writes));
+    let shown: Vec<_> = NAMES.iter().zip(costs.clone()).map(|(name, cost)| format!("{cost:.3} {name}")).collect();
     println!("{regions} regions, {writes} writes: {}", shown.join(", "));
     for ((name, cost), bound) in NAMES.iter().zip(costs).zip(bounds) {
         assert!(

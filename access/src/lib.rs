@@ -1,31 +1,28 @@
-//! Who may do what, pure: a table of roles, users and tokens in; "yes" or "no" for one user, operation and key range
-//! out. Whoever serves requests asks; nothing here knows a request.
+//! Role-based access control. The crate compiles a table of roles, users and tokens into [`Rules`], and decides whether
+//! a user may read or write a range of keys. The crate performs no I/O and reads no clock.
 //!
 //! ```text
-//!   AccessTable ──compile──▶ Rules ──user("alice")──────▶ Rights ──covers(Read, Txn, "a", "b")──▶ yes
+//!   AccessTable ──compile──▶ Rules ──user("alice")───────▶ Rights ──covers(Read, Txn, "a", "b")──▶ true or false
 //!   roles, users, tokens       └─────by_token("nokv_…")──▶   └ merged, sorted ranges: one binary search
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `rules.rs` | [`Rules`]: the compiled table, and whom a name or a token stands for |
-//! | `rights.rs` | [`Rights`]: what one user may do |
-//! | `grant.rs` | [`Grant`]: a role's permission for a key range, and the names of operations and key spaces |
-//! | `key_range.rs` | [`KeyRange`]: ranges of keys, merged |
-//! | `root.rs` | the role that every cluster has |
-//! | `token.rs` | tokens, and their hashes |
-//! | `caller.rs` | [`Caller`]: who asks |
-//! | `error.rs` | mistakes in a table |
+//! The [`Rights`] of a user combine the grants of all the user's roles. Every cluster has the role [`ROOT`], which has
+//! the administrator's right and access to all keys. There are no deny rules, so a role can be understood without
+//! reading the other roles.
 //!
 //! # Invariants
-//! 1. Merged ranges decide as the list of grants would (`tests/merged_ranges.rs`).
-//! 2. A range is covered as a whole or not at all. One without an end needs a grant without an end.
-//! 3. What this version does not know, a right or an operation of a later one, grants nothing.
 //!
-//! # Deliberately absent
-//! Clocks, files, the network, and which call needs which permission: that stands beside the calls. Rules that deny:
-//! with them, a role could not be judged by itself.
+//! 1. A check against the merged ranges has the same result as a check against the original list of grants.
+//!    `tests/merged_ranges.rs` tests this property.
+//! 2. A range is permitted only if the grants cover the whole range. An unbounded range requires an unbounded grant.
+//! 3. An unknown right or operation, such as one that a later release has added, grants nothing.
+//!
+//! # Where new code belongs
+//!
+//! - A new attribute of a role or user is declared in `proto/proto/nokvpb_access.proto`, compiled in
+//!   [`Rules::compile`], and exposed by [`Rights`]. An invalid value needs a variant of [`TableError`].
+//! - The permission that an RPC requires is declared in `server/src/service/permissions/call_rights.rs`.
+//! - Commands that change the table belong in `placement/src/state/access.rs`.
 
 mod caller;
 mod error;

@@ -1,28 +1,28 @@
-//! Benchmark of a cluster beside a peer, and of both beside the limits of the machine. It runs as a client.
+//! The implementation of `nokv bench`. The command `run` generates load against a target, such as NoKV or etcd, and can
+//! compare two targets. The command `limits` measures the machine's RPC, disk, RocksDB and Raft performance in
+//! isolation, which gives an upper bound for the results of a cluster.
 //!
 //! ```text
-//!   run:    load ─► (turn: target A warm-up, measure ─► target B warm-up, measure) × turns ─► medians, ratio
-//!                         │ clients: draw an operation, await it, record      │ processes: CPU, bytes written
-//!   limits: echo over tonic │ RocksDB, synced and not │ fdatasync │ raft-rs in memory
-//!   report: table │ JSON │ one HTML page with pictures
+//!   run:     load the data ─► repeat: (warm up A, measure A, warm up B, measure B) ─► medians and ratio
+//!                                     │ clients record latencies; server processes are sampled for CPU and writes
+//!   limits:  gRPC echo │ RocksDB with and without sync │ fdatasync │ raft-rs in memory
+//!   output:  table │ JSON │ HTML page with charts
 //! ```
 //!
-//! | file | what |
-//! | --- | --- |
-//! | `args` | the command line |
-//! | `workload`, `keys` | the operations, and their keys |
-//! | `target/` | the systems under test: `nokv` (or any TinyKv server), one `space` of it, `etcd` |
-//! | `drive` | load and clients, closed loop or at a fixed rate |
-//! | `recorder`, `process` | results and their cost |
-//! | `turns` | one or two targets in turns; medians |
-//! | `limits/` | limits of the machine |
-//! | `report/` | output: `figures`, `table`, `html` with `chart` |
-//! | `error` | errors that prevent a run |
+//! The benchmark is a client only. The scripts in `scripts/bench/` start the servers.
 //!
-//! Invariants: two targets are never loaded at once; an operation that fails is counted and never timed; at a fixed
-//! rate latency counts from when an operation was due.
+//! # Invariants
 //!
-//! Absent on purpose: starting servers (scripts do), judging figures (people do).
+//! 1. Two targets are never under load at the same time.
+//! 2. A failed operation is counted as an error and is excluded from the latencies.
+//! 3. At a fixed request rate, latency is measured from the scheduled start of an operation, so it includes queueing.
+//!
+//! # Where new code belongs
+//!
+//! - A new workload is a variant of `Workload` in `workload.rs`. Each target must either run the workload or reject the
+//!   workload in `Target::refuses`.
+//! - A new system under test implements `Target` in a file under `target/`, and needs a case in `target::connect`.
+//! - A new measurement of the machine goes in `limits/`. A new result column goes in `report/`, in all output formats.
 
 mod args;
 mod drive;

@@ -1,4 +1,5 @@
-//! A transactional key-value store in a directory, within your program: no server, no network, no async runtime.
+//! A transactional key-value store that runs inside your program and keeps its data in a directory. The store needs no
+//! server, network or async runtime.
 //!
 //! ```
 //! # fn main() -> nokv_embedded::Result<()> {
@@ -26,61 +27,41 @@
 //! # }
 //! ```
 //!
-//! It compiles RocksDB, which takes ten minutes and more, once. Names and meanings are those of `nokv-client`: a
-//! program moves to a cluster by beginning its transactions there, and adding `.await`.
+//! The first build compiles RocksDB, which takes ten minutes or more. The API uses the names and semantics of
+//! `nokv-client`. To move a program to a cluster, begin its transactions with a client and add `.await`.
 //!
-//! - **Transactions** see one moment and their own writes; the first to commit a key wins, and the other gets
-//!   [`Error::Conflict`]. [`Isolation::Serializable`] also checks what they have read.
-//! - **Readers** wait only for the sync of a commit whose keys they read, and nobody waits for them.
-//! - **Durability** is chosen for the store or for each commit: [`Durability`].
-//! - **Spaces** have keys of their own, and entries that may have a time to live: [`Db::space`].
-//! - **Reading** a key again is fast while it is in a cache of newest versions, of 16 MiB unless
-//!   [`Builder::newest_versions_bytes`] says otherwise. It never shows what a moment does not hold.
-//! - **Old versions** are removed by a thread in the background, as soon as no transaction or snapshot needs them; a
-//!   forgotten one can be ended ([`Builder::snapshot_age_max`]).
-//! - **One process** has the directory open; within it, clone the handle. Not for network file systems.
-//! - **In async code** call it within `spawn_blocking`.
+//! - A transaction reads a snapshot and its own writes. If concurrent transactions write the same key, the first commit
+//!   succeeds and the others fail with [`Error::Conflict`]. [`Isolation::Serializable`] also validates reads.
+//! - Readers never block writers. A reader waits only for the sync of a commit that wrote the requested keys.
+//! - [`Durability`] is set for the store or for a single commit.
+//! - A space ([`Db::space`]) has its own keys, and its entries can have a time to live.
+//! - A cache of newest versions speeds up repeated reads and does not affect isolation. The default size is 16 MiB
+//!   ([`Builder::newest_versions_bytes`]).
+//! - A background thread removes the old versions that no transaction or snapshot needs. [`Builder::snapshot_age_max`]
+//!   limits how long a snapshot can retain old versions.
+//! - Only one process can open a directory. Clone the [`Db`] handle to share the store between threads. Network file
+//!   systems are not supported.
+//! - Calls block, so async code should make them inside `spawn_blocking`.
 //!
-//! ```text
-//!   Db ─ begin ─► Transaction ─ commit ─► check ─► timestamps ─► write ─► published │ shared sync
-//!    └─ snapshot ─► Snapshot ─► Range                              │
-//!                                                                  ▼
-//!                       keeper: syncs, collects            engine (RocksDB, memory)
-//! ```
-//!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `db.rs`, `builder.rs` | the handle; options, durability, opening |
-//! | `transaction.rs`, `savepoint.rs`, `run.rs` | a transaction; taking writes back; repeating it after a conflict |
-//! | `snapshot.rs`, `range.rs`, `kept_scan.rs` | the store as of one moment; its pairs in order, page by page |
-//! | `store.rs` | what all handles share |
-//! | `commit.rs`, `syncs.rs` | committing, one at a time; bringing many commits to disk at once |
-//! | `recent_commits.rs` | the check of what serializable transactions have read |
-//! | `readers.rs`, `collect.rs` | who reads what is old, and removing what nobody does |
-//! | `keeper.rs`, `close.rs` | the thread in the background; the end |
-//! | `export.rs`, `load.rs` | pairs as a stream, and back; as finished tables, where nothing is yet |
-//! | `spool.rs` | the temporary copy of an export that is being verified |
-//! | `salvage/` | copying what is left of a damaged directory |
-//! | `compact.rs` | giving disk space back, at once or while the store is idle |
-//! | `space.rs`, `space_views.rs` | spaces: parts of the store with keys of their own, and times to live |
-//! | `shards.rs` | ranges over the shards of a space, in the order of its keys |
-//! | `spaces.rs`, `expiries.rs`, `sweep.rs` | the time by which entries expire; where one may have; removing them |
-//! | `newest_commits.rs` | a bound for the newest commit of each key, in memory |
-//! | `hot_keys.rs`, `written_sample.rs` | a limit on the commits of one key; the keys that are written most |
-//! | `limits.rs`, `error.rs`, `stats.rs` | bounds, errors, figures |
+//! The store has no typed tables, merge operators or custom key order.
 //!
 //! # Invariants
-//! 1. What survives a crash is a prefix of the commits in their order, each whole; with [`Durability::Sync`], all that
-//!    were acknowledged.
-//! 2. No timestamp is given out twice, or below an earlier one, whatever the system's clock does: none survives without
-//!    the recorded bound above it.
-//! 3. The safe point lies above no reader, and is recorded before anything below it is removed.
-//! 4. The data is a cluster's, byte by byte. There are no locks in it.
-//! 5. One snapshot always gives the same answer about what has expired, and no clock that is set back brings it back.
 //!
-//! # Deliberately absent
-//! Writing from several processes, typed tables, merge operators, an order of keys of your own.
+//! 1. The commits that survive a crash are a prefix of the commit order, and each commit is atomic. With
+//!    [`Durability::Sync`], every acknowledged commit survives.
+//! 2. Timestamps increase strictly, even if the system clock moves backwards. A timestamp is never durable without a
+//!    recorded upper bound above it.
+//! 3. The safe point never passes an active reader, and is recorded before any version below it is removed.
+//! 4. The data has the same format as the data of a cluster, and contains no transaction locks.
+//! 5. All reads of a snapshot agree on which entries have expired. An expired entry does not reappear when the system
+//!    clock moves backwards.
+//!
+//! # Where new code belongs
+//!
+//! - A new operation is a method of [`Db`], [`Transaction`] or [`Snapshot`], named as in `nokv-client`. The operation
+//!   also needs a row in `tests/store/growth/operations.rs`.
+//! - A new option goes in [`Builder`], a new commit check in `commit.rs`, and a new background job in `keeper.rs`.
+//! - MVCC rules belong in `nokv-percolator`, and the formats of spaces belong in `nokv-spaces`.
 
 mod builder;
 mod close;

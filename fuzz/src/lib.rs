@@ -1,33 +1,29 @@
-//! Every decoder that reads bytes from a disk or a network, as a function of any bytes whatever: none may panic, and
-//! none may take memory out of proportion to what it was given.
+//! Fuzz targets for the decoders that read bytes from a disk, the network or a user. Each target is a function that
+//! accepts arbitrary bytes, and has valid examples from which test inputs are derived.
 //!
 //! ```text
-//!   examples of each target ──► mutate (seeded) ──┐
-//!                                                 ├──► Target::run: decode; what decodes must encode to the same
-//!   libfuzzer, guided by coverage ────────────────┘
+//!   examples of each target ──► seeded mutation ──┐
+//!                                                 ├──► Target::run: decode, and check the round trip
+//!   libFuzzer, guided by coverage ────────────────┘
 //! ```
 //!
-//! `tests/short.rs` runs each target for some thousand seeded inputs, on every check. The long way needs a nightly
+//! `tests/short.rs` runs each target on a few thousand seeded inputs. Coverage-guided fuzzing requires a nightly
 //! compiler and cargo-fuzz: `cd fuzz/cargo-fuzz && cargo +nightly fuzz run --fuzz-dir . records`.
 //!
-//! | file | what |
-//! | --- | --- |
-//! | [`targets`] | the list of all targets |
-//! | [`disk`] | data of stores and of the timestamp server: keys, records, batches, the bound |
-//! | [`backup`] | files of backups: the envelope, records, manifests, segments of a log |
-//! | [`salvage`] | what salvage reads: the raft log's files and entries, RocksDB's manifest |
-//! | [`wire`] | messages between nodes: log entries, envelopes, snapshots |
-//! | [`raft_connection`] | the preface, hello and frames of a connection between nodes |
-//! | [`raft_log`] | the raft log's files, as a start reads them |
-//! | [`text`] | text from people and their programs: topology files, keys on the command line, Redis requests |
-//! | [`payloads`] | from users: exports, saved changes, and JSON, MessagePack and `struct` in Redis scripts |
-//! | [`load`] | files that users load: NDJSON, JSON arrays and CSV |
-//! | [`sql`] | coprocessor requests, and the rows and index entries that they read |
-//! | [`mutate`] | inputs from examples |
+//! The targets do not cover gRPC framing, which a library decodes. They also do not cover deeply nested input to the
+//! decoder of raft-rs, whose protobuf runtime is recursive (see `docs/limits.md`).
 //!
-//! Invariants: a target decides nothing but whether its input was handled; the same seed gives the same inputs.
-//! Deliberately absent: raft-rs's own decoder on nested input without bound (its runtime recurses, see
-//! `docs/limits.md`), and gRPC's frames, which are their crates' to fuzz.
+//! # Invariants
+//!
+//! 1. A decoder must not panic, and must not allocate memory out of proportion to the size of its input.
+//! 2. A target fails only if the decoder mishandles the input. Rejecting an input is not a failure.
+//! 3. The same seed produces the same inputs.
+//!
+//! # Where new code belongs
+//!
+//! A new decoder needs a target function and a function that returns valid examples. Both go in the module for the
+//! source of the input, such as [`disk`] or [`wire`], and are listed in [`targets::TARGETS`]. Coverage-guided fuzzing
+//! also needs a file in `cargo-fuzz/fuzz_targets/` and a `[[bin]]` entry in `cargo-fuzz/Cargo.toml`.
 
 pub mod backup;
 pub mod disk;

@@ -1,5 +1,6 @@
-//! The gateway: a cluster for programs that have no client of it. It is a client of the cluster itself and keeps
-//! nothing of its own, so run as many as you like, and stop any at any time.
+//! Redis, HTTP and gRPC servers for programs that do not use a cluster client. A gateway translates each request into
+//! calls of `nokv-client`, and runs either as a separate process or inside a node. Gateways are stateless, so a cluster
+//! can have any number of gateways, and a gateway can be stopped at any time.
 //!
 //! ```text
 //!   redis-cli, redis-py, … ──▶ redis/ ──────────┐
@@ -7,36 +8,25 @@
 //!   gRPC ────────────────────▶ grpc/ ──▶ kv/ ───┘
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `gateway.rs` | what all protocols share: the client, the log, the limits |
-//! | `callers.rs` | what is kept for each of those who show a token |
-//! | `contention.rs` | serializable transactions, which take locks when they keep losing |
-//! | `denials.rs` | requests that the gateway denies by itself, for an audit log |
-//! | `entrance.rs` | who connects: TLS, and what is known of them |
-//! | `limits/` | rate limits, and the deadline and memory of each request |
-//! | `listen.rs` | addresses to listen on: loopback only, unless it is asked for |
-//! | `accept.rs` | the accept loop of all protocols: connection limit, handshake, graceful shutdown |
-//! | `readiness.rs` | whether the gateway can read |
-//! | `metrics.rs` | what is counted of connections and requests |
-//! | `expiry.rs` | deletes expired entries, under one lease for the cluster |
-//! | `waits.rs` | how long caches are trusted, and the waits that outlast them |
-//! | `threads.rs`, `testing.rs` | threads for scripts; entry points and failpoints for the simulator |
-//! | `records/` | reads the files that users load: NDJSON, JSON arrays, CSV and exports |
-//! | `bulk_load.rs` | writes such records to a cluster, for `nokv load` |
-//! | `key_set.rs` | plain keys, a space or a bucket, for `nokv export`, `count` and `delete` |
-//! | `redis/` | the Redis protocol |
-//! | `http/` | HTTP |
-//! | `grpc/` | the gRPC services of `nokv.gateway.v1` |
-//! | `kv/` | what HTTP and gRPC have in common: conditions, small transactions, ranges, repetitions |
+//! The gateway does not implement Redis Cluster, Redis replication, publish/subscribe or eviction.
 //!
 //! # Invariants
-//! 1. What was answered is on the disks of a quorum; an unknown outcome is never called a success or a failure.
-//! 2. No state but caches, and cursors that may be lost.
 //!
-//! # Deliberately absent
-//! Redis Cluster and replication, publish and subscribe, eviction: what is written stays.
+//! 1. An acknowledged write is durable on a quorum of replicas.
+//! 2. An unknown outcome is reported as unknown, never as a success or a failure.
+//! 3. All durable state is in the cluster. A gateway can lose its caches and cursors without losing data.
+//!
+//! # Where new code belongs
+//!
+//! - A new Redis command goes in `redis/commands/`. The command also needs a row in `redis/commands/table.rs`, in
+//!   `docs/redis.md` and in `sim/tests/redis_growth/rows.rs`.
+//! - An operation that both HTTP and gRPC offer goes in `kv/`. The modules [`http`] and [`grpc`] translate its
+//!   requests, responses and errors.
+//! - A new HTTP route goes in `http/routes.rs` and in `http/openapi.json`. A test compares the two files.
+//! - A new RPC is declared in `proto/proto/nokv_gateway.proto` and implemented in [`grpc`].
+//! - Stored formats belong in `nokv-spaces`.
+//!
+//! The simulator runs the gateway, so new code must follow the rules for determinism in `testing.rs`.
 
 mod accept;
 mod bulk_load;

@@ -1,30 +1,28 @@
-//! The program `nokv`: a node as a process, and the command line.
+//! The `nokv` program: the command line, and the process that runs a node. The crate connects `nokv-server` to RocksDB,
+//! network ports, certificates, signals and the log.
 //!
 //! ```text
-//!   nokv serve ──▶ node ──▶ nokv-server (services, executor, placement) over RocksDB
-//!   nokv tso ────▶ nokv-server's timestamp server
-//!   nokv config ─▶ the topology file
-//!   nokv get … ──▶ nokv-client
+//!   nokv serve ────▶ node ──▶ nokv-server (services, executor, placement) over RocksDB
+//!   nokv tso ──────▶ the timestamp server of nokv-server
+//!   nokv gateway ──▶ nokv-gateway
+//!   nokv config ───▶ the topology file
+//!   nokv get … ────▶ nokv-client
 //! ```
 //!
-//! * `cli/`: the command line: flags, output, exit codes.
-//! * `node/`: one store as a process: its directory, its ports, its start and its end.
-//! * `stopped_node/`: the directory of one that does not run, read without changing it.
-//! * `certs/`: the directory with a cluster's certificates.
-//! * `replication_view.rs`: a cluster's part in replication, as its status and the dashboard show it.
-//! * `job_view.rs`: the same for a job. `key_view.rs`: the keys of spaces in tables.
-//! * `auth_text.rs`: roles, users and tokens as JSON, in files and in what commands print.
-//! * `log_level.rs`: the minimum severity of the log, which can be changed.
-//! * `log_file.rs`: the log in a file, with rotation.
-//! * `protocols.rs`: Redis and HTTP, beside a store or alone.
-//! * `logging.rs`: the log of every long-running command. `scope_arg.rs`: the flag `--scope`.
-//!   `tls_args.rs`: the flags that name certificates; `node/certificates.rs` replaces them while a node runs.
+//! # Invariants
 //!
-//! Invariants: what a user types is refused with a text that says where and why, or it is done; a process's exit code
-//! distinguishes an error from an unknown outcome; standard output carries results, standard error the log.
+//! 1. Invalid input is rejected with a message that gives the location and the reason of the error.
+//! 2. The exit code distinguishes a failure (1) from a usage error (2) and from a write with an unknown outcome (3).
+//! 3. Results are written to standard output. The log and error messages are never written to standard output.
 //!
-//! Deliberately absent: what the simulator runs, too. That is `nokv-server`, which knows no flag and no RocksDB, so
-//! that a change here rebuilds neither the simulator nor the fuzz targets.
+//! # Where new code belongs
+//!
+//! - A new command is a variant of `Command` in `cli/args.rs`, and is implemented in a module of [`cli`]. Its flags
+//!   must follow `docs/command-line.md`, which the tests in `tests/command_line/` enforce.
+//! - Code that depends on the process or the machine, such as a disk monitor or a status page, goes in [`node`].
+//! - Code that reads the directory of a stopped node without modifying the directory goes in `stopped_node/`.
+//! - Logic that the simulator must run belongs in `nokv-server`, which depends on neither clap nor RocksDB. A change to
+//!   this crate therefore does not rebuild the simulator or the fuzz targets.
 
 mod auth_text;
 mod certs;

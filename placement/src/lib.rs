@@ -1,32 +1,37 @@
-//! The map and the clock: who is in the cluster, which region holds a key, what time it is, and what should move.
-//! Pure: time and randomness are arguments, and what is to be written or done is returned as data.
+//! The state machine and the scheduler of the placement service. Placement tracks the stores of a cluster, maps keys to
+//! regions, stores cluster-wide metadata, and decides which replicas and leaders to move.
 //!
 //! ```text
-//!   clients, stores, region leaders
-//!        │ requests, heartbeats                        timestamps: `nokv-clock`, below a bound that the state keeps
-//!        ▼
-//!   state/ ── Command ──▶ decide ──▶ Reply + write batch ──▶ placement's own region on raftstore ──▶ engines
-//!     │                                                              │
-//!     └── regions/ (the map) ◀── load ◀──────────────────────────────┘ a new leader reads what it needs
-//!             │
-//!             └──▶ schedule/ ──▶ operator steps, each the answer to the heartbeat of a region's leader
+//!   request ──▶ Command ──▶ State::decide ──▶ Reply + write batch ──▶ placement's Raft group ──▶ engine
+//!                                ▲                                                                 │
+//!                                └───────────── State::load, on a new leader ◀─────────────────────┘
+//!
+//!   heartbeats + region map ──▶ schedule ──▶ operator ──▶ one step in each response to a region heartbeat
 //! ```
 //!
-//! * `regions/`: the map. `state/`: all that must not be forgotten.
-//! * `schedule/`: what should move, why, and step by step. `recovery/`: what to do after the loss of a majority.
-//! * `members.rs`: which stores host placement itself. `location.rs`: the distance between stores, by their labels.
-//! * `changes.rs`: what has changed since the last batch, as events.
-//! * `key_map/`: the load of the key space over time, for the dashboard.
-//! * `quantity.rs`: the syntax of durations and sizes, in settings and on the command line.
+//! The crate has no network code and no threads. The caller passes the time and the source of randomness, and receives
+//! write batches and operator steps as data. `nokv-server` runs the service, and `nokv-clock` allocates timestamps
+//! below a bound that the state records.
 //!
-//! Placement's region is one like any other, in an engine of its own on each of its nodes: it holds every key of that
-//! engine, so that its records meet nobody's keys, and snapshots, membership and log compaction work as they are.
-//! Effects are replicated and not commands: only the leader decides, under the term in which it read the state.
+//! The state is replicated as one ordinary region in a separate engine, so placement's records never mix with user
+//! keys. Snapshots, membership changes and log compaction work as in any other region.
 //!
-//! Invariants: what is refused changes nothing; what is answered has been applied by a quorum's log; of two
-//! descriptions of a range the one with the newer epoch stands.
+//! # Invariants
 //!
-//! Deliberately absent: the network, threads, and what the machine's clock shows (`nokv-server`).
+//! 1. Only the leader runs commands, and only in the term in which the leader loaded the state. Followers apply the
+//!    resulting write batches.
+//! 2. A rejected command changes nothing.
+//! 3. The caller must not respond to a command until the write batch is committed and applied.
+//! 4. Regions in the map never overlap. If two reports cover the same range, the report with the newer epoch wins.
+//!
+//! # Where new code belongs
+//!
+//! - A new command is a variant of `Command`, dispatched in `state/decide.rs` to the module that owns the data. The
+//!   command also needs a version gate in `state/upgrade.rs`, and a test script in `testscripts/`.
+//! - A new record is defined in `state/records.rs` and read in `state/load.rs`. A new setting goes in
+//!   `state/settings.rs` and `state/setting_names.rs`.
+//! - A new scheduling policy is a module of [`schedule`] that produces a plan, and is called from `schedule/tick.rs`.
+//! - RPC handlers and timers belong in `server/src/placement/`.
 
 pub mod changes;
 pub mod key_map;

@@ -1,5 +1,6 @@
-//! Every message that crosses a wire of NoKV's, and the services that carry them: to clients of TinyKV and of TiKV,
-//! to clients of their placement services, and between NoKV's own nodes. Generated types, and one list of calls.
+//! The protobuf messages and gRPC services of NoKV: the protocols of TiKV, TinyKV and their placement services, a
+//! subset of etcd's protocol, and NoKV's own services for nodes, operators and the gateway. The crate also defines the
+//! error codes ([`errors`]) and the features that the cluster version gates ([`version`]).
 //!
 //! ```text
 //!   TinyKV's clients     TiKV's clients        placement's clients and stores        etcd's clients
@@ -15,77 +16,34 @@
 //!                     +--------- metapb -----------+     nokvpb.RaftTransport  (node to node)
 //! ```
 //!
-//! # Where things are
-//!
-//! | file in `proto/` | contents |
-//! | --- | --- |
-//! | `metapb` | stores, regions, peers, epochs |
-//! | `errorpb` | region errors |
-//! | `kvrpcpb` | the context of every request |
-//! | `kvrpcpb_data` | mutations, pairs, locks, key errors, the versions of a key |
-//! | `kvrpcpb_txn`, `kvrpcpb_raw`, `kvrpcpb_region` | requests and answers: transactions, raw keys, regions |
-//! | `kvrpcpb_exec` | execution details: the time of a request by phase |
-//! | `tinykvpb` | TinyKV's service, and its messages where they differ from TiKV's |
-//! | `tikvpb`, `tikvpb_batch` | TiKV's service; many messages in one frame |
-//! | `raft_serverpb` | messages between stores, and their records about regions |
-//! | `nokvpb`, `nokvpb_admin` | NoKV's own services: between nodes; for operators, tools and clients |
-//! | `nokvpb_backup` | full and incremental backups, and their schedule |
-//! | `nokvpb_dashboard` | samples, regions and the key map for the dashboard |
-//! | `nokvpb_restore` | restoring backups |
-//! | `nokvpb_fence` | the recovery number, and the stores that were lost |
-//! | `nokvpb_access` | roles, users and tokens: package `accesspb` |
-//! | `nokvpb_metadata` | users and keyspaces, as a standby and the log backup copy them |
-//! | `nokvpb_consistency` | the consistency check between replicas |
-//! | `nokvpb_statistics` | the statistics of a store |
-//! | `nokvpb_formation` | finding and creating a cluster |
-//! | `nokvpb_slow` | a store's slow requests |
-//! | `nokvpb_diagnostics` | what a node reports about itself and its machine |
-//! | `nokvpb_recovery` | recovery of regions that have lost a majority |
-//! | `nokvpb_settings` | settings of the cluster and of stores; the event log |
-//! | `nokvpb_jobs` | long operations, and the problems of a cluster |
-//! | `nokvpb_history` | the histories of a cluster |
-//! | `nokvpb_feed` | the change feed and log backup |
-//! | `pdpb`, `pdpb_region`, `pdpb_heartbeat`, `pdpb_gc` | placement: basics, lookups, heartbeats, safe points |
-//! | `pdpb_service` | placement's service |
-//! | `pb`, `pb_region` | the services of NoKV's client in Go, with messages of their own |
-//! | `nokv_gateway` | the gateway's services, for programs that have no client of the cluster |
-//! | `schedulerpb`, `keyspacepb` | placement under TinyKV's name; keyspaces |
-//! | `etcdserverpb`, `mvccpb` | the part of etcd's protocol that TiKV's clients and the benchmark use |
-//! | `coprocessor`, `deadlock`, `disk_usage`, `eraftpb`, `replication_modepb` | small packages that the others name |
-//!
-//! `src/codec.rs` reads and writes them, within bounds of memory.
-//! `src/errors/` has the error codes, and how each protocol carries them.
-//! `src/history.rs` decides whether a position is in a cluster's past.
-//! `src/jobs.rs` names the kinds and states of jobs.
-//! `src/restore.rs` says whether a restore is unfinished.
-//! `src/tiny_kv_calls.rs` lists the calls of TinyKV's service, for code that treats them alike.
-//! `src/version.rs` has the releases, and the table of features that the cluster version gates.
-//! `src/view.rs` reads the states in placement's view.
-//!
-//! A package is a module here, however many files it has. `build.rs` compiles them with a compiler that is a crate,
-//! so no `protoc` is needed. The feature `grpc` adds clients and servers (`tinykvpb::tiny_kv_server`, …); without it
-//! there are only messages, and neither tonic nor tokio is built.
+//! Each protobuf package is one module, even if the package has several files. `build.rs` compiles the files with
+//! `protox`, so the build does not need `protoc`. The feature `grpc` adds the clients, the servers and their codec.
+//! Without that feature, neither tonic nor tokio is built.
 //!
 //! # Invariants
 //!
-//! - Field numbers are kvproto's and etcd's, so that their clients understand us. Where TinyKV disagrees with kvproto
-//!   on a number or an enum's value, a comment says so at the place, and `tinykvpb` has a message of its own: its
-//!   `Op`, `Mutation`, `PrewriteRequest`, `CheckTxnStatusRequest`, `CheckTxnStatusResponse`, `RawScanRequest` and
-//!   `RawScanResponse`. All other TinyKV messages are subsets of kvproto's. `tests/` pins the numbers in bytes.
-//! - A `bytes` field is a [`bytes::Bytes`]: decoded from a `Bytes`, it shares the frame's memory and copies nothing.
-//! - Raft's own messages are opaque. [`raft_serverpb::RaftMessage`] carries one as `bytes`, which on the wire is the
-//!   same as an embedded message.
-//! - Members that are nearly always absent but wide are behind a `Box`: every single [`errorpb::Error`],
-//!   [`kvrpcpb::KeyError`] and [`kvrpcpb::ExecDetailsV2`], and a few in requests. `build.rs` has the list. An answer
-//!   to a get takes 72 bytes so, instead of a thousand.
-//! - A field that no code here reads is still declared where clients fill it, unless a `reserved` says why not; what
-//!   is not declared is skipped when a message is decoded.
+//! - Field numbers are those of kvproto and etcd, and `tests/wire/` checks the encoded bytes. Where TinyKV differs from
+//!   kvproto in a field number or an enum value, `tinykvpb` has its own type: `Op`, `Mutation`, `PrewriteRequest`,
+//!   `CheckTxnStatusRequest`, `CheckTxnStatusResponse`, `RawScanRequest` and `RawScanResponse`. All other TinyKV
+//!   messages are subsets of kvproto's messages.
+//! - A `bytes` field is a [`bytes::Bytes`]. A field that is decoded from a `Bytes` buffer shares the buffer's memory.
+//! - Raft messages are opaque. [`raft_serverpb::RaftMessage`] carries a Raft message in a `bytes` field, which has the
+//!   same encoding as an embedded message.
+//! - Large fields that are usually absent, such as [`errorpb::Error`] and [`kvrpcpb::KeyError`], are boxed to keep
+//!   responses small in memory. `build.rs` lists the boxed types.
+//! - A field that clients set is declared even if NoKV does not read the field, unless a `reserved` statement explains
+//!   the omission. The decoder skips undeclared fields.
 //!
-//! # Deliberately absent
+//! # Where new code belongs
 //!
-//! Conversions, validation and defaults: those are for servers and clients. Columnar and analytical processing, backup,
-//! change capture, and the calls that the replicas of placement make to each other. Raft's commands: the replicated
-//! data is a write batch with a format of its own.
+//! - A new message or RPC of NoKV's own goes in the `proto/nokvpb_*.proto` file for its subject. The build finds a new
+//!   file automatically, but a new package also needs a `package!` line in this file.
+//! - An RPC that the previous release does not support also needs a feature in [`version`].
+//! - A new error code goes in `src/errors/code.rs` and in `docs/errors.md`. A test compares the two tables.
+//! - Request validation and default values belong in the servers and clients.
+//!
+//! The crate omits TiKV's protocols for columnar processing, backup and change data capture, and the RPCs between PD
+//! replicas. There are no Raft command messages, because NoKV replicates write batches, which have their own format.
 
 #[cfg(feature = "grpc")]
 pub mod codec;

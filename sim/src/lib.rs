@@ -1,73 +1,45 @@
-//! A whole cluster in one thread from one seed: the production raftstore, percolator, executor, service, timestamp
-//! allocator and client, on the in-memory engine and network, on virtual time, while everything that can go wrong does.
+//! A deterministic simulator that runs a whole cluster in one thread. The production code of nodes, placement, clients
+//! and gateways runs on an in-memory engine, an in-memory network and virtual time. One seed determines the workload,
+//! the faults and the order of events.
 //!
 //! ```text
-//!                         one u64 seed ──► every draw of every part ──► trace (hash always, text on demand)
-//!
-//!   workloads ──► nokv-client ──► ClientLink: delay, loss, repetition, death ─► TinyKvService ─► Executor ─► Raftstore
-//!       │                └─────► OracleLink ──► SimOracle: nokv-server's allocator, crashes, jumping clock     │
-//!       ▼                                                                                                     │
-//!   histories ──► checkers           each node, in a Process that is paused or killed at any await point:     ▼
-//!                                      raft task:  take in ─ collect ─ send first ─ write, sync ─ send last ── mailbox
-//!   invariants ◄── what nodes do,                          │ dies, waits or is slow between any two of these │
-//!                  send and keep       apply task: batch ─ write ─ notify waiters ─ report
-//!                                      MemoryEngine: crash(keep), failing writes and syncs, full ── MemoryNetwork
+//!   seed ──► workloads ──► nokv-client ──► lossy links ──► services ──► executor ──► raftstore ──► MemoryEngine
+//!     │          │                                                                      │
+//!     │          └──► histories ──► checkers                          invariants ◄──────┴──► MemoryNetwork
+//!     └────► faults: crashes and pauses at any await point, partitions, disk errors, clock jumps
 //! ```
 //!
-//! A run has two phases. First it works under faults, each kind as often as the seed says: nothing wrong may ever be
-//! seen. Then all faults end, and within a bounded virtual time every region must have a leader, every client its
-//! answers, every replica the same bytes, and no lock may be left.
+//! A run has two phases. In the first phase, clients run while faults are injected, and no invariant may be violated.
+//! In the second phase, the faults stop and the cluster must recover within a bounded virtual time: every region has a
+//! leader, every client has its responses, all replicas of a region are identical, and no lock remains.
 //!
 //! ```text
-//!   scripts/sim.sh --seeds 0..1000 --jobs 2      many seeds, all scenarios in turn
-//!   scripts/sim.sh --seed 7 --trace              one seed and what happened in it
-//!   scripts/sim.sh --speed                       three quiet nodes against real time
-//!   scripts/sim.sh --mutations                   does it find what it is for?
+//!   scripts/sim.sh --seeds 0..1000 --jobs 2      run many seeds, rotating through the scenarios
+//!   scripts/sim.sh --seed 7 --trace              run one seed and print its trace
+//!   scripts/sim.sh --speed                       compare three idle nodes with real time
+//!   scripts/sim.sh --mutations                   check that the simulator detects each planted bug
 //! ```
 //!
-//! | file | what |
-//! | --- | --- |
-//! | [`run`] | one run: up, under faults, left alone, judged |
-//! | [`restores`] | a run that restores a backup into an empty cluster, under the faults of a scenario |
-//! | [`recoveries`] | a run that loses a majority of the stores, and recovers the regions |
-//! | [`sites`] | a run with two clusters, and replication between them |
-//! | [`jobs`] | a run with pairs of jobs, or with lasting damage |
-//! | [`operator`] | a run with random commands on several clusters and backup locations |
-//! | `status` | the list of problems against what works, in every run with placement |
-//! | [`scenario`] | the scenarios, as a table |
-//! | [`world`] | `node`, `raft_task`, `apply_task` in a `process`, on a `slot`; `clock`, `disk`, `power` |
-//! | | between them: `link`, `store_link`, `oracle`, `directory`, `network_task`; `admin_requests`; `atlas`: regions |
-//! | | `feed_link`: streams of changes; `distance`: the way from another site; `disk_copy`: old disks |
-//! | | `assembly`: a node's tasks; `calls`: gRPC to its services; `placement_way`; `stranger`: other directories |
-//! | [`faults`] | one file a kind of fault |
-//! | [`workloads`] | registers, bank, ledgers, lists, inserts, raw keys, long reads, races; three kinds of client |
-//! | [`gateways`] | real gateways as the clients, with Redis and HTTP users |
-//! | [`backups`] | full and incremental backups, each compared with a read at its timestamp |
-//! | [`checkers`] | checkers of their histories; pure, each tested with an anomaly of its kind |
-//! | [`coprocessor`] | scenarios with coprocessor requests over a table of accounts |
-//! | [`hot_keys`] | scenarios in which all clients write, lock and read the same two keys |
-//! | [`invariants`] | invariants at every moment, checked from outside; one file a rule |
-//! | [`isolation`] | scenarios with serializable transactions |
-//! | [`mutations`] | mistakes switched on in the code under test, and the seeds until they are found |
-//! | [`coverage`], [`search`] | marks of rare situations; the search for a seed, from the last successful seed |
-//! | [`placement_world`] | placement, in a world of its own: its settings, and the two reckoned up as one |
-//! | [`replica_checks`] | scenarios with the consistency check: no false alarm, and a changed byte is found |
-//! | [`settings`] | scenarios in which settings change: they are kept, recorded as events, and obeyed |
-//! | [`zones`] | scenarios that lose whole zones and every minority, while placement's members move |
-//! | [`random`], [`trace`], [`cli`] | the seed's streams; the record of a run; the command line |
+//! The simulator does not cover RocksDB, sockets, failed disk reads, or timers shorter than a millisecond.
 //!
-//! Invariants: no thread, clock or random source but the seed's within a run (tokio's current-thread runtime with
-//! paused time; `select!` only `biased`; ordered maps; a Lua script has a thread, but the run stands still while that
-//! works); the same seed gives the same trace, byte for byte, in every
-//! process; a checker or rule that cannot fail is a defect, so each is shown an anomaly by a test.
+//! # Invariants
 //!
-//! Stand-ins for production code, which must be kept like it: `world/raft_task.rs` for `RaftLoop::run`,
-//! `world/apply_task.rs` for `run_apply_loop`, `world/link.rs` and `world/store_link.rs` for gRPC, `world/oracle.rs`
-//! for the oracle's HTTP service, `world/directory.rs` for the region directory, `world/placement_way.rs` for
-//! the stream of timestamps. A node's background tasks are those of `nokv_server::node`.
+//! 1. The same seed produces the same trace, byte for byte, in every process. A run therefore uses tokio's
+//!    current-thread runtime with paused time, random numbers derived from the seed, ordered maps, and only `biased` in
+//!    `select!`. A Lua script has its own thread, but the run is suspended while that thread executes.
+//! 2. Every checker and every invariant must be able to fail, and needs a test that gives it a violation to detect.
+//! 3. The substitutes in [`world`] must behave like the production code that they replace. `raft_task.rs` replaces
+//!    `RaftLoop::run`, and `apply_task.rs` replaces `run_apply_loop`. `link.rs` and `store_link.rs` replace gRPC.
+//!    `oracle.rs` replaces the timestamp server's HTTP service, `placement_way.rs` the timestamp stream, and
+//!    `directory.rs` the region directory. A node's background tasks are the production tasks of `nokv_server::node`.
 //!
-//! Absent, until the code under test has it: reads that fail on demand (the in-memory engine has none). Absent
-//! on purpose: RocksDB and sockets (real processes are hurt elsewhere); timers finer than tokio's millisecond.
+//! # Where new code belongs
+//!
+//! - A new fault is a task in [`faults`], with its own stream of random numbers.
+//! - A new workload goes in [`workloads`]. The pure function that checks its history goes in [`checkers`].
+//! - A new rule about the state or the messages of nodes is a file in [`invariants`].
+//! - A new scenario goes in [`scenario`] or in the module of its feature, and must be reachable from `Scenario::all`.
+//! - A new planted bug is a failpoint in the crate under test, and needs a row in [`mutations`].
 
 pub mod backups;
 pub mod checkers;

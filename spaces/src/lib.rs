@@ -1,91 +1,82 @@
-//! Spaces: named parts of the key space, whose entries may have a time to live. Pure: bytes in, bytes out; whoever
-//! reads and writes them, an embedded store, a client or a gateway, finds the same.
+//! The storage format of spaces. A space is a named part of the key space whose entries can have a time to live (TTL).
+//! The embedded store, the client and the gateway all encode keys and values with this crate, so each can read the data
+//! of the others. The crate also defines the export format. The crate performs no I/O and reads no clock.
 //!
 //! ```text
 //!   "sessions" ──▶ directory ──▶ space 7 ──▶ key     FF 'N' 'K' 01 · 0 0 0 7 · "alice"
-//!                                        ──▶ value   11 · 01 · 0 0 1 9 B … · "cart: 3"
-//!                                                     │    │    └ ends at this millisecond
+//!                                        ──▶ value   10 · 01 · 0 0 1 9 B … · "cart: 3"
+//!                                                     │    │    └ expiry time in milliseconds
 //!                                                     │    └ flags
-//!                                                     └ an entry of bytes
+//!                                                     └ type: bytes
 //! ```
-//!
-//! No UTF-8 text holds the byte `FF`, so plain keys that are text cannot lie here, and a scan over plain keys meets
-//! this part last. The eight bytes before a key are one group of the cluster's encoding of keys.
 //!
 //! # Keys
+//!
+//! The byte `FF` does not occur in UTF-8, so the keys of spaces sort after all plain keys that are text. The eight-byte
+//! prefix is exactly one group of the memcomparable key encoding.
+//!
 //! ```text
 //! FF 'N' 'K' · kind · space id u32be · …
-//! kind 00  directory (id 0)   · 00                           → the highest id given out, u32be
+//! kind 00  directory (id 0)   · 00                           → highest allocated id, u32be
 //!                             · kind · 00 · name             → 01 · space id u32be · options: sharding, indexes
-//!                             · 01 · account · 00 · name     → the same: buckets from before accounts had a part
-//!                             · FF · kind · space id u32be   → 01 · ms u64be: dropped then; its data is to be removed
-//!                             · FC · kind · space id · …     → what sweeps have learned of that space
-//!                             · FD · digest                  → 01 · a script that was loaded
+//!                             · 01 · account · 00 · name     → the same, for buckets older than account ranges
+//!                             · FF · kind · space id u32be   → 01 · drop time ms u64be; the data awaits deletion
+//!                             · FC · kind · space id · …     → summary of the space, recorded by expiry sweeps
+//!                             · FD · digest                  → 01 · a loaded script
 //!                             · FE · …                       → the expiry and pause leases; entry counts of databases
 //!      01  space, which the gateway calls a bucket · key                                    → value
-//!          if it is sharded                        · shard u16be · key                      → value
+//!          if the space is sharded                 · shard u16be · key                      → value
 //!      02  Redis database                          · escaped key · 00 00                    → value
 //!                                                  · escaped key · 00 01 · u64be · element  → element
-//!      03  replay records (id 0)                   · idempotency key                        → 01 · u128be · reply
+//!      03  replay records (id 0)                   · idempotency key                        → 01 · u128be · response
 //!                                                  · 00 · "rejoin" · hash u128be            → an empty value
-//!      04  index entries (id: the space's)         · index u64be · indexed value · key      → 01
-//!          or, of a two-way space, the replicator's records: see `two_way.rs`
-//!      05  the part of an account, which is the id · kind · id u32be · …                    all of the above anew
+//!      04  index entries (id of the space)         · index u64be · indexed value · key      → 01
+//!          or the replicator's records of a two-way space: see `two_way.rs`
+//!      05  account range (id of the account)       · kind · id u32be · …                    the layout above, nested
 //! ```
-//! An escaped key has `00 FF` in place of each `00`, so that no key's records lie among another's.
 //!
-//! The spaces of an embedded store and of a client belong to no account. All that one has, its directory too, lies in
-//! one range of keys: who may read and write that has the account, and nothing else.
+//! An escaped key has `00 FF` in place of each `00`, so the records of two keys never interleave.
+//!
+//! All data of an account, including its directory, is in one key range, so one grant gives access to exactly that
+//! account. The spaces of an embedded store and of a client belong to no account.
 //!
 //! # Values
+//!
 //! ```text
-//! 0x10 | type · flags · [ends at ms u64be] · [length u8 · text] · payload
-//! type   0 bytes   1 hash   2 set   3 sorted set   4 list        flags   1 it ends   2 it has a media type
-//!                                                                        4 it is in a two-way space
+//! 0x10 | type · flags · [expiry time ms u64be] · [length u8 · media type] · payload
+//! type   0 bytes   1 hash   2 set   3 sorted set   4 list        flags   1 has an expiry time   2 has a media type
+//!                                                                        4 is in a two-way space
 //! ```
-//! The payload of a collection is its head: `generation u64be · elements u64be · [first place u64be]`. A collection
-//! gets a new generation, a timestamp, each time it is created; so deleting or replacing it writes the head alone, and
-//! elements of other generations are nobody's. Every change of an element also writes the head.
+//!
+//! The payload of a collection is a header: `generation u64be · elements u64be · [first position u64be]`. The
+//! generation is a timestamp that is assigned each time the collection is created. Deleting or replacing a collection
+//! writes only the header, and readers ignore the elements of other generations. Every change to an element also writes
+//! the header.
 //!
 //! | collection | element | value |
 //! | --- | --- | --- |
 //! | hash | field | value |
 //! | set | member | empty |
-//! | sorted set | 00 · member | score: eight bytes that sort as scores do |
+//! | sorted set | 00 · member | score, as eight bytes that sort in numeric order |
 //! | | 01 · score · member | empty |
-//! | list | place u64be; the places of a list have no gaps, and begin in the middle | value |
+//! | list | position u64be; positions are consecutive and start in the middle of the range | value |
 //!
-//! An entry has expired if its end is at or before the physical part of the timestamp that it is read at. So all that
-//! read one snapshot agree, whatever their clocks show.
-//!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `space.rs` | a space: its keys, and ranges of them |
-//! | `directory.rs`, `ids.rs` | names and ids; the choice of a new id |
-//! | `options.rs` | what a directory record says besides the id |
-//! | `sharding.rs`, `layout.rs` | the shard of a key; stored keys and ranges of a space that may be sharded |
-//! | `database.rs` | keys of a Redis database, whose entries may have elements |
-//! | `collection.rs` | what the entry of a collection holds, and where its elements lie |
-//! | `sweeper.rs` | the lease of the expiry runner, and the numbers of entries that it records |
-//! | `summary.rs` | what sweeps have learned of a space |
-//! | `lifetime.rs` | which entries a sweep may delete |
-//! | `index.rs` | indexes of a space: their entries, and the order of values |
-//! | `two_way.rs` | tombstones, version vectors and positions of a two-way space |
-//! | `replay.rs` | what was answered to requests that may come again |
-//! | `script.rs` | scripts that clients of databases have loaded |
-//! | `value.rs` | values: head and payload, expiry |
-//! | `ttl.rs` | times to live |
-//! | `export.rs` | the export format: pairs as a stream with a checksum |
-//! | `error.rs` | what is refused |
+//! There is no index by expiry time, because such an index would add a second key to every write with a TTL.
 //!
 //! # Invariants
-//! 1. An id is never used again, so whatever is left of a dropped space belongs to no other.
-//! 2. What decodes encodes to the same bytes. Whatever this version does not wholly understand is a [`Damage`], never a
-//!    guess.
 //!
-//! # Deliberately absent
-//! Reading, writing and clocks. An index by expiry: it would add a second key to every write with a time to live.
+//! 1. A space id is never reused, so the remaining data of a dropped space cannot appear in another space.
+//! 2. A decoded record encodes to the original bytes. A record with an unknown type, flag or option is rejected with
+//!    [`Damage`].
+//! 3. An entry has expired if its expiry time is at or before the physical part of the read timestamp. All readers of a
+//!    snapshot therefore see the same entries, regardless of their clocks.
+//!
+//! # Where new code belongs
+//!
+//! - A new kind of record gets a module with its encoder and decoder, a line in the layout above, and a case in the
+//!   fuzz target `spaces`. A new option of a space goes in [`SpaceOptions`].
+//! - A format that the previous release cannot read also needs a version gate in the code that writes the format.
+//! - Code that reads or writes records belongs in the embedded store, the client or the gateway.
 
 mod collection;
 mod database;

@@ -1,23 +1,27 @@
-//! The topology file, and keys as people write them: one reader for the nodes, the clients and every command.
+//! The parser of the topology file, which describes the stores, the initial regions and the timestamp source of a
+//! cluster. The crate also defines the text form of keys ([`KeyText`]) and values ([`ValueText`]). Nodes, clients and
+//! commands all use this crate, so they interpret a file or a key in the same way.
 //!
 //! ```text
-//!   file ──json_fields──▶ decode ──▶ Topology ──check, tiling──▶ Topology that holds
-//!                           │                        │
-//!                           └──────── findings ──────┴──▶ ConfigError, all of them at once
+//!   JSON text ──▶ decode each field ──▶ check ids, references and key ranges ──▶ Topology
+//!                        │                             │
+//!                        └────────── findings ─────────┴──▶ ConfigError, with all errors and their line numbers
 //! ```
 //!
-//! * `topology.rs`: the structs; `finding.rs`: one mistake, and the error that lists them.
-//! * `json_fields.rs`, `decode.rs`: the text to structs, with the line of every mistake.
-//! * `check.rs`, `tiling.rs`: what fields mean for each other.
-//! * `learnt.rs`: a topology that a cluster reported.
-//! * `region_meta.rs`: a region of the file as the cluster's own metadata, with encoded bounds.
-//! * `key_text.rs`, `value_text.rs`: keys and values as people write them, the same in every tool.
-//! * `saved_text.rs`: files and pipes as editors and shells save them.
+//! # Invariants
 //!
-//! Invariant: a node takes a file only if nothing in it is wrong ([`Topology::parse`]); a client takes the part that it
-//! needs ([`Topology::parse_routes`]), read in the same way.
+//! 1. [`Topology::parse`], which nodes use, accepts a file only if the whole file is valid: ids are unique, references
+//!    resolve, and the regions cover the key space without gaps or overlaps.
+//! 2. [`Topology::parse_routes`], which clients use, runs the same decoder but reads only store addresses and regions.
+//!    It does not check the fields against each other.
+//! 3. A key that one command prints denotes the same bytes when another command parses it.
 //!
-//! Deliberately absent: flags, and what becomes of a topology once its cluster lives.
+//! # Where new code belongs
+//!
+//! - A new field is declared in `topology.rs`, read in `decode.rs`, and documented in `docs/configuration.md`.
+//! - A rule that relates several fields goes in `check.rs`. The rule adds a [`Finding`] and continues, so that one run
+//!   reports every error.
+//! - Command-line flags belong in the crate `nokv`. Changes to a running cluster belong in `nokv-placement`.
 
 mod check;
 mod decode;

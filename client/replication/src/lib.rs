@@ -1,6 +1,10 @@
-//! Replication between clusters. A replicator is a client of both and has no state of its own: each cluster's placement
-//! stores one record, and the stores run fenced, repeatable steps. So any operation can be interrupted and repeated,
-//! and several replicators may run at once.
+//! Replication from a primary cluster to a standby cluster, with switchover, promotion and rejoin. The module
+//! [`two_way`] is independent of the rest of the crate, and replicates spaces that both clusters write to.
+//!
+//! The replicator is a stateless client of both clusters. The placement service of each cluster stores one replication
+//! record, and the stores run idempotent steps that the record's epoch fences. Any operation can therefore be
+//! interrupted and retried, and several replicators can run concurrently. In the diagram, W is the standby's resolved
+//! timestamp.
 //!
 //! ```text
 //!   primary                         replicator                             standby
@@ -24,32 +28,26 @@
 //! # }
 //! ```
 //!
-//! # Map
-//! | module | what |
-//! | --- | --- |
-//! | `site`, `control`, `steps` | one cluster and its record; calls to its placement; steps across its regions |
-//! | `window` | how much data the steps send at once |
-//! | `link`, `options`, `error`, `failpoints` | two clusters; settings; errors; planted bugs |
-//! | `preflight`, `source` | the checks before a change, and previews; whether a cluster has lost data |
-//! | `start`, `stop`, `mode` | setting replication up, and stopping it; whether commits wait for the standby |
-//! | `run`, `copy`, `follow`, `ranges` | the replicator: its loop, copying ranges, applying the feed; sets of ranges |
-//! | `switchover`, `promote`, `fence`, `rejoin` | changes of roles |
-//! | `discarded`, `names`, `replay` | saving what a rejoin discards; the spaces that it belongs to; writing it back |
-//! | `metadata` | copying users, roles, tokens and keyspaces |
-//! | `verify` | compares a standby with its primary, and orders a repair |
-//! | `two_way/` | spaces that both clusters write to; independent of the rest, which is about a standby |
+//! There is no automatic failover, because two clusters cannot distinguish a failed peer from a network partition.
 //!
 //! # Invariants
-//! - The standby's resolved timestamp W rises only after every change up to it is applied, and never past a range
-//!   deletion or restore whose range has not been copied again.
-//! - The standby's position moves only with a receipt from the history of the primary that was checked.
-//! - A phase is stored before its steps run. A change of the record that makes earlier steps harmful raises the epoch,
-//!   and a change is made only within the epoch in which it was decided.
-//! - In a switchover the primary is stored as a standby before the other cluster's promotion begins.
-//! - Memory is bounded by [`Options`]. Time is tokio's, and no task is spawned: the simulator replays a run.
 //!
-//! # Absent, on purpose
-//! - Automatic failover: two clusters cannot tell a dead peer from a partition.
+//! - W advances only after every change up to the new value is applied. W never passes a range deletion or a restore
+//!   until the affected range has been copied again.
+//! - The standby's position advances only with a receipt from the history of the primary that the replicator verified
+//!   (see `docs/design/histories.md`).
+//! - A phase is stored before its steps run. A change to the record that makes earlier steps unsafe increments the
+//!   epoch. A change is applied only in the epoch in which the change was decided.
+//! - In a switchover, the primary is recorded as a standby before the promotion of the other cluster begins.
+//! - [`Options`] bounds the replicator's memory.
+//! - The crate uses only tokio's clock and spawns no tasks, so the simulator can replay a run.
+//!
+//! # Where new code belongs
+//!
+//! - A new operation is an `impl` block of [`Link`] in its own file. The operation must read both records and resume
+//!   from the stored phases, and must change a record only through `Side::change`.
+//! - A new step for the stores is sent from `steps.rs`, and must be idempotent and fenced by the epoch.
+//! - A new call to placement goes through [`Control`], which the simulator replaces. Scenarios go in `sim/src/sites/`.
 
 mod control;
 mod copy;

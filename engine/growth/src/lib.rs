@@ -1,5 +1,5 @@
-//! The harness of the growth suite: tests that run an operation at one and at ten times some size, and fail if its
-//! cost grows faster than its result, unless the manual says that it does.
+//! The test harness of the growth suite. A growth test runs an operation at a base size and at ten times that size. The
+//! test fails if the cost grows faster than the result, unless the manual documents that growth.
 //!
 //! ```text
 //!   Meter::start ── the operation ── Meter::stop ──► Cost ─┐ at 1x and at 10x
@@ -7,20 +7,21 @@
 //!                                    Findings::record ──► Findings::check ◄── a table of the manual
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `allocator.rs` | [`CountingAllocator`]: the bytes that a thread has allocated, and its [`allocations`] |
-//! | `meter.rs` | [`Meter`] and [`Cost`], and when a cost counts as growing |
-//! | `findings.rs` | [`Findings`]: the table of measurements, compared with the manual |
-//! | `manual.rs` | [`documented`]: the costs that the manual lists |
-//! | `methods.rs` | [`public_methods`]: the methods that need a row in a suite |
+//! A [`Meter`] counts engine steps and allocated bytes, not time. Work that neither reads the engine nor allocates
+//! memory is not measured. The test executable must install [`CountingAllocator`] as its global allocator.
 //!
 //! # Invariants
-//! Everything is counted for the calling thread, so tests may run in parallel and on a busy machine.
 //!
-//! # Deliberately absent
-//! Time. Work that neither reads the engine nor allocates is not seen, nor is the work of other threads.
+//! - Only the work of the calling thread is counted, so tests can run in parallel and on a busy machine.
+//! - The manual is the only list of known costs. [`Findings::check`] fails if an operation grows and is not listed, and
+//!   also if a listed operation is measured and does not grow.
+//!
+//! # Where new code belongs
+//!
+//! - A new measurement goes in the tests of the crate that it measures, such as `client/tests/client/growth/`. Those
+//!   suites use [`public_methods`] to find methods that have no measurement.
+//! - A new dimension of growth is a variant of [`Axis`], and also needs an entry in [`Axis::ALL`].
+//! - A new counter is a field of [`Cost`], and must be compared in [`Cost::outgrows`].
 
 mod allocator;
 mod findings;

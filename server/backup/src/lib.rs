@@ -1,46 +1,32 @@
-//! Backups: their file format, the targets that store them, and the catalog of a location.
-//! Nothing here knows of regions or of a running cluster.
+//! The file formats of full, incremental and log backups, the storage backends for those files, and the catalog of a
+//! backup location. The crate does not depend on regions or on a running cluster.
 //!
 //! ```text
 //!   Locations ── open(url) ──► Storage ── envelope: zstd, AES-256-GCM, XXH3 ──► Target: memory, directory, S3
 //!                                 │
-//!              backups/ID/data/*  │  records of one key range
-//!              backups/ID/run/*   │  plan and progress, until the backup is complete
-//!              backups/ID/manifest   written last; a backup without it does not exist
+//!              backups/ID/data/*  │  the records of one key range
+//!              backups/ID/run/*   │  the plan and the progress of an unfinished backup
+//!              backups/ID/manifest   written last; a backup is complete only if the manifest exists
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `error.rs` | errors, which name the file |
-//! | `target.rs`, `memory.rs`, `directory.rs`, `s3.rs` | the trait [`Target`] and its implementations |
-//! | `s3_settings.rs` | the server and the credentials for S3 |
-//! | `threads.rs` | the threads of a directory, and the deadline of its calls |
-//! | `location.rs` | URLs, and which of them a node may use |
-//! | `envelope.rs` | compression, encryption and checksum of every file |
-//! | `record.rs`, `data_file.rs` | records, and files of them |
-//! | `manifest.rs` | what a backup consists of |
-//! | `raw.rs` | which files of a chain have the raw keys |
-//! | `storage.rs` | reading and writing the files of one location |
-//! | `run.rs` | the progress of an unfinished backup |
-//! | `cancelled.rs` | the backups that were given up while unfinished |
-//! | `catalog.rs`, `chain.rs` | list and verify; a backup with those that it depends on |
-//! | `intact.rs`, `deletion.rs` | whether backups are intact; retention and deletion |
-//! | `owners.rs` | the identity of a location, its owner and its histories |
-//! | `private_tmp.rs` | directories that systemd erases |
-//! | `failpoints.rs` | planted bugs |
-//! | `log.rs`, `log_catalog.rs` | the files of a log backup; restorable windows, verifying and deleting them |
-//! | `log_markers.rs` | what a log is supposed to contain, so that lost segments are noticed |
-//! | `restorable.rs` | the latest moment that can be restored |
+//! The directory and S3 backends require the feature `targets`. The crate uses neither conditional writes nor renames
+//! in S3, because some S3 servers lack them. Backup files are small, so multipart uploads are not needed.
 //!
 //! # Invariants
-//! 1. No byte of a file is returned before its checksum, which covers its name, is verified.
-//! 2. The parts of a manifest cover the key space exactly once.
-//! 3. A backup is deleted only after all that depend on it, and after the backup that takes its place was read.
-//! 4. Credentials and encryption keys appear in no error and no `Debug` output.
 //!
-//! # Deliberately absent
-//! Conditional writes and renames, which not every S3 server has. Multipart uploads: files are small.
+//! 1. The checksum of a file is verified before any content is returned. The checksum also covers the file name.
+//! 2. The parts of a manifest cover the key space without gaps or overlaps.
+//! 3. A backup is deleted only after all backups that depend on it are deleted, and after its replacement has been read
+//!    back.
+//! 4. Credentials and encryption keys never appear in errors or in `Debug` output.
+//!
+//! # Where new code belongs
+//!
+//! - A new storage backend implements [`Target`], and needs a URL scheme in [`Location`] and a test in
+//!   `tests/backups/targets.rs`.
+//! - A new kind of file is read and written through [`Storage`], which applies the envelope. The decoder of the file
+//!   also needs a fuzz target in `fuzz/src/backup.rs`.
+//! - Code that schedules backups, exports regions or coordinates a restore belongs in `nokv-server`.
 
 mod cancelled;
 mod catalog;

@@ -1,5 +1,6 @@
-//! The coprocessor: runs the parts of SQL queries that TinySQL pushes down to a store, and collects its statistics.
-//! Pure: a request and a [`Source`] of visible pairs in, the bytes of a response out.
+//! The coprocessor runs the parts of SQL queries that TinySQL pushes down to a store, and collects statistics for
+//! `ANALYZE TABLE`. The crate performs no I/O. A [`Request`] reads key-value pairs from a [`Source`] and produces an
+//! encoded response. The caller's [`Source`] is responsible for versions, locks, regions and permissions.
 //!
 //! ```text
 //!   Request::decode ──► Request::run ◄── Source: key and value, borrowed, one pair at a time
@@ -8,31 +9,24 @@
 //!                analyze     └─► table or index row ─► histogram, samples, sketches ─► Analyze…Resp
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `request.rs` | a decoded request, and running it |
-//! | `source.rs` | the trait [`Source`], and the walk over a request's ranges |
-//! | `error.rs`, `limits.rs` | why a request fails, and the sizes beyond which it does |
-//! | `budget.rs` | the memory that a request holds |
-//! | `tipb.rs` | the protobuf messages |
-//! | `datum.rs`, `convert.rs` | SQL values and their encodings; conversions between their types |
-//! | `column.rs`, `row.rs` | the columns of a scan; stored rows and index entries |
-//! | `diagnostics.rs` | SQL errors and warnings |
-//! | `expression/` | compiling and evaluating expressions |
-//! | `dag/` | the executors of a query |
-//! | `analyze/` | the statistics of `ANALYZE TABLE` |
-//! | `testing.rs` | builders of rows and requests (feature `testing`) |
+//! Features that only TiDB uses are not supported: decimals, dates, JSON, collations, the chunk encoding and paging.
 //!
 //! # Invariants
-//! 1. A response is complete, or an error: no error of the source or of a row leaves a partial result.
-//! 2. Whatever grows with the data is reserved from the caller. Filtering and summing table rows allocates nothing.
-//! 3. The same request over the same pairs gives the same bytes.
-//! 4. An [`Error`] contains no key and no value.
 //!
-//! # Deliberately absent
-//! What only TiDB sends: decimals, dates, JSON, collations, the chunk encoding, paging. Versions, locks, regions and
-//! permissions are the business of the [`Source`].
+//! 1. A request returns either a complete result or an error, never a partial result.
+//! 2. Memory that grows with the data is reserved from the caller through [`Reserve`]. Filtering and summing table rows
+//!    does not allocate.
+//! 3. The same request over the same pairs produces the same response bytes.
+//! 4. An [`Error`] never contains a key or a value.
+//!
+//! # Where new code belongs
+//!
+//! - A new scalar function needs a signature in `expression/signature.rs`, type rules in `expression/compile.rs`, and
+//!   an implementation in `expression/evaluate.rs`.
+//! - A new executor or aggregate function goes in `dag/`. Invalid requests must be rejected in `dag/compile.rs`, before
+//!   any row is read.
+//! - Each new function or executor also needs a case in the query generator and in the reference evaluator of
+//!   `tests/requests/`.
 
 mod analyze;
 mod budget;

@@ -1,5 +1,5 @@
-//! The client: shared state, constructors, and its small operations. Each larger behaviour is an `impl Client` in the
-//! file named after it.
+//! The client's shared state, constructors and small operations.
+//! Each larger feature has an `impl Client` block in its own file.
 
 use std::fmt;
 use std::sync::Arc;
@@ -47,18 +47,18 @@ use crate::txn::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
-    /// Set if the program chose a deadline. The default one grows with the size of a commit.
+    /// The deadline, if the application has set one. The default deadline grows with the size of a commit.
     deadline: Option<Duration>,
-    /// The factor for the timeouts of its requests.
+    /// The factor by which request timeouts are multiplied.
     pub(crate) patience: u32,
     isolation: Isolation,
-    /// False if its commits are acknowledged without the standby's confirmation.
+    /// False if commits return without waiting for the standby's confirmation.
     pub(crate) awaits_standby: bool,
-    /// True if its requests leave the wait for the standby to the stores.
+    /// True if the stores wait for the standby on this client's behalf.
     pub(crate) lets_stores_wait: bool,
-    /// Whether its writes may use the disk reserve.
+    /// Whether writes may use the reserved disk space.
     pub(crate) on_full_disk: DiskFullOpt,
-    /// When the export began that it reads for; zero if there is none.
+    /// The start of the export that this client reads for, or zero if there is no export.
     pub(crate) export_ts: Timestamp,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
     pub(crate) pin: Option<HistoryPin>,
@@ -79,7 +79,7 @@ pub(crate) struct Inner {
     pub(crate) background: Background,
     pub(crate) lock_waiters: Semaphore,
     pub(crate) shared: Arc<Shared>,
-    /// Numbers the change feeds and the owners of jobs.
+    /// The counter that assigns ids to change feeds and job owners.
     pub(crate) feeds: AtomicU64,
 }
 
@@ -133,7 +133,7 @@ impl Client {
         }
     }
 
-    /// The deadline of its operations.
+    /// The time limit of each operation.
     pub fn deadline(&self) -> Duration {
         self.deadline.unwrap_or(DEFAULT_DEADLINE)
     }
@@ -143,15 +143,16 @@ impl Client {
         Client { deadline: Some(deadline.min(DURATION_MAX)), ..self.clone() }
     }
 
-    /// Returns a clone whose deadline and request timeouts are `factor` times as long. For bulk work on a slow link,
-    /// where a request that is given up has only added to the load.
+    /// Returns a clone whose deadline and request timeouts are `factor` times as long. Intended for bulk transfers over
+    /// a slow network, where a request that times out only adds load.
     #[doc(hidden)]
     #[must_use]
     pub fn with_patience(&self, factor: u32) -> Self {
         Client { patience: factor, ..self.with_deadline(self.deadline().saturating_mul(factor)) }
     }
 
-    /// Returns a clone whose writes may use the disk reserve. For small records without which no space is freed.
+    /// Returns a clone whose writes may use the reserved disk space. Intended for small records that are needed to free
+    /// space.
     #[doc(hidden)]
     #[must_use]
     pub fn with_disk_reserve(&self) -> Self {
@@ -173,7 +174,7 @@ impl Client {
         self.for_export(Timestamp::MAX)
     }
 
-    /// The isolation level of its transactions. Default [`Isolation::Snapshot`].
+    /// The isolation level of this client's transactions. The default is [`Isolation::Snapshot`].
     pub fn isolation(&self) -> Isolation {
         self.isolation
     }
@@ -198,8 +199,8 @@ impl Client {
         Client { isolation, ..self.clone() }
     }
 
-    /// A client of the cluster with these stores, which are asked for their regions, and whose timestamps come from
-    /// `nokv tso` at `tso_url` (`http://host:port`). No connection is made before the first operation.
+    /// Creates a client of the stores in `topology`, which are queried for their regions. Timestamps come from `nokv
+    /// tso` at `tso_url` (`http://host:port`). No connection is made before the first operation.
     ///
     /// # Errors
     /// [`crate::Error::InvalidInput`] if the URL is invalid.
@@ -308,18 +309,19 @@ impl Client {
     /// [`crate::Error::Unavailable`] if the oracle does not respond by the deadline.
     pub async fn timestamp(&self) -> Result<Timestamp> {
         let tag = self.inner.read_tags.advance();
-        let timestamp = self.draw(&mut self.budget("timestamp")).await?;
+        let timestamp = self.allocate_ts(&mut self.budget("timestamp")).await?;
         self.inner.read_tags.remember(timestamp, tag);
         Ok(timestamp)
     }
 
-    /// Waits until all background work (commits of secondaries, clean-ups) is done. Await it before the process exits,
-    /// so that it leaves no locks for other clients to resolve.
+    /// Waits until all background work (commits of secondary keys, rollbacks) is done. Call this before the process
+    /// exits, so that no locks are left for other clients to resolve.
     pub async fn drain(&self) {
         self.inner.background.drained().await;
     }
 
-    /// Number of failures of background work. Nothing is lost by them: the next client that meets a lock resolves it.
+    /// The number of failed background tasks. Such a failure loses no data: the next client that encounters a remaining
+    /// lock resolves it.
     pub fn background_failures(&self) -> u64 {
         self.inner.background.failures()
     }
@@ -328,12 +330,12 @@ impl Client {
         Budget::new(operation, self.deadline(), &self.inner.shared)
     }
 
-    /// True if the program has chosen a deadline.
+    /// True if the application has set a deadline.
     pub(crate) fn has_own_deadline(&self) -> bool {
         self.deadline.is_some()
     }
 
-    /// The budget for committing so many bytes of keys and values.
+    /// Returns the retry budget for a commit with `bytes` of keys and values.
     pub(crate) fn commit_budget(&self, bytes: usize) -> Budget {
         let mib = u32::try_from(bytes >> 20).unwrap_or(u32::MAX);
         let by_size = self.inner.options.request_timeout_per_mib.saturating_mul(mib).min(DURATION_MAX);

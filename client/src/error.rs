@@ -1,5 +1,5 @@
-//! Errors, by what the caller must do about them. Every failure of the client is one of seven; text is for people,
-//! variants are for code.
+//! The client's errors, classified by what the caller must do next.
+//! Programs should match on the variants. The messages are meant for people.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::refusal::THIS_CLIENT;
 /// Result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Reason why an operation failed. The variant says what to do next.
+/// The reason why an operation failed. Each variant describes what the caller should do next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The input is invalid or exceeds a limit. Nothing was sent. Fix the input; retrying cannot help.
@@ -29,12 +29,12 @@ pub enum Error {
         reason: AbortReason,
     },
 
-    /// The write may or may not have taken effect, and the deadline passed before that could be determined, or it is
-    /// a raw write. It is neither a success nor a failure. Never simply repeat a write that is not idempotent.
+    /// The write may or may not have taken effect. Either the deadline passed before the outcome could be determined,
+    /// or a raw write received no response. Do not repeat the write unless it is idempotent.
     ///
-    /// Read the keys in a new transaction to find out. A write that is visible is final. A missing one may still be
-    /// applied while a request is in flight: commit a transaction that writes or locks one of the keys
-    /// ([`crate::Transaction::lock_key`]). After that, the state of the keys is final.
+    /// To learn the outcome, read the keys in a new transaction. A write that is visible is final. A write that is not
+    /// visible may still be applied by a request in flight. To rule that out, commit a transaction that writes or locks
+    /// one of the keys ([`crate::Transaction::lock_key`]), and read the keys again.
     ///
     /// With the code [`crate::ErrorCode::Unconfirmed`], the write has taken effect in this cluster, and it is unknown
     /// whether it would survive a forced promotion of the standby: see [`Error::unconfirmed_commit`].
@@ -79,7 +79,7 @@ pub enum Error {
     Refused {
         /// The server's address.
         address: String,
-        /// Its reason. It may start with a tag such as `[permission_denied] `, which [`Error::code`] reads and
+        /// The server's reason. It may start with a tag such as `[permission_denied] `, which [`Error::code`] reads and
         /// `Display` omits.
         reason: String,
     },
@@ -232,7 +232,7 @@ pub enum AbortReason {
     Conflict {
         /// The user key.
         key: Bytes,
-        /// Start timestamp of the transaction that came first.
+        /// The start timestamp of the conflicting transaction.
         by: Timestamp,
     },
     /// An active transaction held a key's lock for longer than the lock wait timeout.

@@ -1,8 +1,8 @@
-//! Clients that stay in one history of their cluster, for callers that keep an id or a time.
+//! Pins a client to one history (timeline) of its cluster, for callers that cache an id or a timestamp.
 //!
-//! Every timestamp says which history is current, and stores refuse reads and prewrites that name another. So a pin
-//! costs no request until the history changes. It then moves on if only elections have happened and nothing is lost,
-//! and ends otherwise.
+//! Every timestamp response carries the current history, and stores reject reads and prewrites for another history. A
+//! pin therefore costs no request until the history changes. The pin then advances if the change was only an election
+//! that lost no data, and ends otherwise.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,10 +20,10 @@ use crate::failpoints::KEEP_IDS_ACROSS_HISTORIES;
 use crate::refusal::THIS_CLIENT;
 use crate::routing::budget::{Budget, Wait};
 
-/// More than placement's stored bound is ahead of its timestamps.
+/// An upper bound on how far placement's persisted timestamp limit is ahead of the timestamps that it allocates.
 const BOUND_LEAD_MS: u64 = 5_000;
 
-/// The history in which it is first used. Clones are equal, and end together.
+/// A pin to the history in which it is first used. Clones share their state and end together.
 #[derive(Clone, Debug, Default)]
 pub struct HistoryPin(Arc<Pinned>);
 
@@ -38,26 +38,27 @@ struct Pinned {
 enum State {
     #[default]
     Unused,
-    /// With the latest timestamp that was allocated under the pin.
+    /// The pinned history, and the latest timestamp that was allocated under the pin.
     In(Origin, Timestamp),
     Ended,
 }
 
-/// Where a timestamp came from.
+/// The history in which a timestamp was allocated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     history: u64,
-    /// Below cluster version 0.4 there are no histories, and only a change of the role is noticed.
+    /// True for a standby below cluster version 0.4. Such a cluster has no history ids, so only a change of role is
+    /// detected.
     is_earlier_standby: bool,
 }
 
 impl HistoryPin {
-    /// True once an operation has failed with `history_ended`. All later ones do.
+    /// True once an operation has failed with `history_ended`. All later operations fail too.
     pub fn has_ended(&self) -> bool {
         matches!(*self.0.state.lock(), State::Ended)
     }
 
-    /// Records a timestamp. Returns the previous one instead, if that has another origin.
+    /// Records a timestamp. If the previous timestamp has a different origin, returns that timestamp instead.
     fn advance(&self, origin: Origin, timestamp: Timestamp) -> Result<Option<(Origin, Timestamp)>> {
         let mut state = self.0.state.lock();
         *state = match *state {
@@ -89,7 +90,7 @@ impl Client {
         client
     }
 
-    /// Its pin, or a new one.
+    /// Returns the client's pin, or a new pin if it has none.
     pub fn history_pin(&self) -> HistoryPin {
         self.pin.clone().unwrap_or_default()
     }
@@ -100,8 +101,9 @@ impl Client {
         self.pinned(&self.history_pin())
     }
 
-    /// Makes its pin end if the cluster goes back to before this call. Timestamps alone do not show that for a copy
-    /// of running disks that is less than three seconds older. It costs a write in placement.
+    /// Makes the client's pin end if the cluster reverts to a state before this call, at the cost of one write in
+    /// placement. Timestamps alone do not reveal a restart from a copy of live disks that is less than three seconds
+    /// old.
     ///
     /// # Errors
     /// As [`Client::lineage`].
@@ -113,7 +115,8 @@ impl Client {
         Ok(())
     }
 
-    /// The same if the cluster loses a commit at `version`, which was just read. Only a recent one costs anything.
+    /// Makes the pin end if the cluster loses the commit at `version`, which was just read. Only a recent version costs
+    /// a write.
     ///
     /// # Errors
     /// As [`Client::anchor_pin`].
@@ -149,7 +152,7 @@ impl Client {
 }
 
 impl Client {
-    /// True if `pin` is known to be of this client's cluster. Without histories, all clusters look alike.
+    /// True if `pin` is known to belong to this client's cluster. That cannot be known without history ids.
     pub(crate) fn is_in_cluster_of(&self, pin: &HistoryPin) -> bool {
         matches!(*pin.0.state.lock(), State::In(origin, _) if origin.history != 0 && origin == self.origin())
     }
@@ -159,7 +162,7 @@ impl Client {
         Origin { history, is_earlier_standby: history == 0 && self.is_standby() }
     }
 
-    /// The history that a request has to name; 0 = any.
+    /// Returns the history id that a request must carry. Zero matches any history.
     pub(crate) async fn pinned_history(&self, budget: &mut Budget) -> Result<u64> {
         let Some(pin) = &self.pin else { return Ok(0) };
         loop {
@@ -167,17 +170,18 @@ impl Client {
             match state {
                 State::In(origin, _) if origin == self.origin() => return Ok(origin.history),
                 State::Ended => return Err(ended()),
-                // In a box, so that other requests pay nothing for it.
-                _ => Box::pin(self.draw(budget)).await?,
+                // The future is boxed so that it does not enlarge other requests.
+                _ => Box::pin(self.allocate_ts(budget)).await?,
             };
         }
     }
 
-    /// Whether a timestamp may be used, or another must be allocated. `before` is the origin of the one before it.
+    /// Returns false if `timestamp` must be discarded and another allocated. `before` is the previous timestamp's
+    /// origin.
     pub(crate) async fn accepts(&self, before: Origin, timestamp: Timestamp, budget: &mut Budget) -> Result<bool> {
         let Some(pin) = &self.pin else { return Ok(true) };
         if before != self.origin() {
-            // It may be from either.
+            // The history changed during the request, so the timestamp may belong to either history.
             return Ok(false);
         }
         let Some((known, latest)) = pin.advance(before, timestamp)? else { return Ok(true) };
@@ -193,7 +197,7 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<()> {
         let lineage = self.with_deadline(budget.remaining()).lineage().await?;
-        // A program's own oracle may report no history, and would never catch up.
+        // An application's own oracle may never report a history, so wait only for an oracle that does.
         if to.history != 0 && lineage.current() != to.history {
             return budget.back_off(Wait::Oracle, Duration::ZERO).await;
         }
@@ -208,7 +212,7 @@ impl Client {
     }
 }
 
-/// True if the cluster has everything up to `position`, and only elections have happened since.
+/// True if the cluster has all data up to `position`, and every later change of history was an election.
 fn continues(lineage: &Lineage, position: Position, receipts: u64) -> bool {
     let mut later = lineage.histories.iter().rev().take_while(|it| it.id != position.history);
     lineage.check_receipt(position, receipts).is_ok()

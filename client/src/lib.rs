@@ -1,6 +1,6 @@
-//! The client of a NoKV cluster, and of any other that serves TinyKv: raw keys, snapshot reads, and transactions over
-//! all regions by Percolator's two-phase commit. It follows leaders and splits, waits under one deadline, and never
-//! reports a write as failed unless it is known to have failed.
+//! The Rust client of NoKV, and of any other cluster that serves the TinyKv protocol. It provides raw key access,
+//! snapshot reads, change feeds, and transactions across regions with Percolator's two-phase commit. The client follows
+//! leader changes and region splits, and retries each operation until its deadline.
 //!
 //! ```text
 //!   Client::{get, batch_get, scan, put, delete, mutate, two_phase_commit, raw_*}    Transaction::{get, put, commit, …}
@@ -8,12 +8,12 @@
 //!        │                           ▼                               ▼
 //!        │                 spread: batches by region ◀── two_phase: prewrite ─▶ commit primary ─▶ secondaries
 //!        ▼                           ▼                                 └ on failure: rollback     (background)
-//!   attempt: route, send once, learn ──── a lock in the way ──▶ resolve: ask its primary, roll forward or back, wait
+//!   attempt: route and send once ──── key is locked ──▶ resolve: check the primary, then commit, roll back or wait
 //!        │            ▲
-//!        ▼            │ region errors teach
-//!   router: region cache + store health ──▶ RegionDirectory (asks placement, or the stores)
+//!        ▼            │ region errors update the cache
+//!   router: region cache + store health ──▶ RegionDirectory (queries placement or the stores)
 //!        ▼
-//!   Rpc (gRPC, or memory in tests)                   TimestampOracle (placement, or `nokv tso`)
+//!   Rpc (gRPC, or in memory in tests)                TimestampOracle (placement, or `nokv tso`)
 //! ```
 //!
 //! ```no_run
@@ -32,46 +32,38 @@
 //!
 //! | constructor | for |
 //! | --- | --- |
-//! | [`Client::connect_to_cluster`] | clusters that host placement, as `nokv serve` makes them: any node's address |
+//! | [`Client::connect_to_cluster`] | a cluster with placement (`nokv serve`), given the address of any node |
 //! | [`Client::connect_to`] | addresses of stores, and a timestamp server (`nokv tso`) |
 //! | [`Client::connect`] | a topology file, and a timestamp server |
 //! | [`blocking::Client`] | programs without async |
-//! | [`Client::new`] | your own network, map or clock |
-//!
-//! # Map
-//! | module | what |
-//! | --- | --- |
-//! | `client`, `options`, `options_builder` | the client, its constructors and its settings |
-//! | `error`, `refusal`, `stats` | errors; refusals that a program can act on; counters |
-//! | `read/`, `txn/`, `raw`, `space/` | reads at a timestamp; transactions; raw keys; spaces, shards, times to live |
-//! | `expiry/` | finds expired entries by what has changed |
-//! | `changes/` | the change feed |
-//! | `history_pin` | clients that stay in one history of the cluster, for callers that cache ids |
-//! | `routing/` | finds regions and leaders, retries under a deadline |
-//! | `rpc/`, `oracle/`, `placement/` | connections to stores, to the timestamp oracle and to placement |
-//! | `access`, `standby` | users, roles and tokens, and steps of replication, for NoKV's own programs |
-//! | `jobs/` | retries, walks over regions and owners of long operations, also for NoKV's own programs |
-//! | `blocking/` | the same API without async |
+//! | [`Client::new`] | a custom transport, region directory or timestamp oracle |
 //!
 //! # Invariants
-//! - One deadline for each operation; every retry pauses through [`Options`]-bounded, jittered back-off; nothing
-//!   retries for ever.
-//! - The commit timestamp is drawn after every prewrite was acknowledged, or chosen by the stores above every snapshot
-//!   that they have read. In two phases the primary is committed before any secondary that does not share its request.
-//!   Nothing is rolled back once a commit, or the last prewrite that commits, may have been executed, except by asking
-//!   the primary and, where it names them, its secondaries.
-//! - [`Error::Aborted`] and [`Error::Unavailable`] of a write mean that it has not happened and will not;
-//!   [`Error::Undetermined`] is every outcome that cannot be known. A lost response is resolved by the next one where
-//!   possible.
-//! - A serializable transaction commits only at a timestamp at which its reads have the same results.
-//! - A lock is rolled forward or back only as its primary says.
-//! - Time and tasks are tokio's, randomness comes from [`Options::seed`]: the simulator replays a run from its seed.
+//! - Each operation has one deadline. Retries use exponential backoff with jitter and stop at that deadline.
+//! - The commit timestamp is above every read of the written keys that preceded their prewrite. Either the client
+//!   allocates it after all prewrites have succeeded, or the stores choose or check it during the prewrites.
+//! - In two-phase commit, no secondary key is committed before the primary key.
+//! - If a request that could commit the transaction may have been executed, the client rolls nothing back until the
+//!   primary key (and, for async commit, the secondary keys) has decided the outcome.
+//! - Another transaction's lock is committed or rolled back only according to the status of its primary key.
+//! - [`Error::Aborted`] and [`Error::Unavailable`] mean that a write has not taken effect and never will. After a lost
+//!   response the client tries to determine the outcome, and returns [`Error::Undetermined`] if it cannot.
+//! - A serializable transaction commits only at a timestamp at which its reads return the same results.
+//! - Time and tasks come from tokio, and jitter from [`Options::seed`], so the simulator can replay a run.
 //!
-//! # Absent, on purpose
-//! - Pushing a writer's commit timestamp. Heartbeats of optimistic transactions, except during validation: their locks
-//!   live for a time that grows with the transaction ([`Options::lock_ttl_ms`]).
-//! - Logs of its own: what it does beyond one request and one response is an event of `tracing`, and counted in
-//!   [`Client::stats`].
+//! # Where new code belongs
+//! - A new operation is an `impl Client` block in its own file, in `read` for reads and in `txn` for transactional
+//!   writes. Add its synchronous form to [`blocking`].
+//! - An operation creates one `Budget` and sends its requests with `Client::call` (one key) or `Client::spread` (many
+//!   keys). It does not handle region errors or sleep by itself: routing and backoff belong in `routing`.
+//! - A new store request needs a method of [`Rpc`], an implementation in each transport, and a `call!` line in
+//!   `routing/call.rs`. Transports do not retry.
+//!
+//! # Deliberate omissions
+//! - Ordinary reads do not push a writer's commit timestamp. They wait for the lock.
+//! - Optimistic transactions send heartbeats only during validation. Their locks have a time to live that grows with
+//!   the size of the transaction ([`Options::lock_ttl_ms`]).
+//! - The client writes no log. It reports retries and conflicts as `tracing` events and in [`Client::stats`].
 
 mod access;
 pub mod blocking;

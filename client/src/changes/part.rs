@@ -152,7 +152,7 @@ async fn recover(client: &Client, route: &Route, failure: Failure, budget: &mut 
             client.inner.router.rpc_failed(route, RpcError::Other(reason))
         }
         Failure::Rpc(error) => {
-            budget.note_unreached(format!("store {store} at {}: {error}", route.address));
+            budget.note_unreachable(format!("store {store} at {}: {error}", route.address));
             client.inner.router.rpc_failed(route, error)
         }
     };

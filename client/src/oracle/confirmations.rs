@@ -1,9 +1,10 @@
-//! Which commits may be acknowledged in semi-synchronous replication. Clients and stores each keep one timestamp for
-//! that, and ask placement for a later one, one request at a time however many commits wait.
+//! Tracks which commits may be acknowledged under semi-synchronous replication. Each client and store caches the
+//! timestamp up to which commits may be acknowledged, and requests later ones from placement. Waiting commits share one
+//! request.
 //!
-//! In the asynchronous mode the timestamp is a lease: it lies [`MODE_LEASE_MS`] ahead of the cluster's clock, and is
-//! renewed before it is reached. So a commit waits for nothing, and whoever misses a change of the mode cannot
-//! acknowledge a commit above the leases that were granted before it.
+//! In asynchronous mode the timestamp is a lease. It is [`MODE_LEASE_MS`] ahead of the cluster's clock and is renewed
+//! before it expires, so commits do not wait. A client or store that misses a change of mode cannot acknowledge a
+//! commit beyond its last lease.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -23,29 +24,29 @@ use super::OracleError;
 
 /// How far a lease of the asynchronous mode lies ahead of the cluster's clock. Part of the protocol.
 pub const MODE_LEASE_MS: u64 = 3_000;
-/// How long a commit waits while no timeout of the semi-synchronous mode is known.
+/// How long a commit waits if the semi-synchronous timeout is not known.
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of a request, which placement may hold for a second.
+/// The timeout of a request to placement, which may delay its response by up to a second.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 /// How long [`Confirmations::is_required`] waits for placement.
 const MODE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// How long it relies on a response that names the semi-synchronous mode.
+/// How long [`Confirmations::is_required`] trusts a response that reported semi-synchronous mode.
 const REQUIRED_FOR: Duration = Duration::from_secs(1);
-/// The pause after a failed request.
+/// The backoff after a failed request.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Placement, as the source of confirmations.
 pub trait ConfirmationSource: Send + Sync + 'static {
-    /// Makes one attempt.
+    /// Sends one request, without retries.
     fn ask(&self, request: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>>;
 }
 
-/// What one client or store knows of confirmations. Clones share it.
+/// The confirmation state of one client or store. Clones share the state.
 #[derive(Clone)]
 pub struct Confirmations {
     source: Arc<dyn ConfirmationSource>,
     known: watch::Sender<Known>,
-    /// Locked during a request, so that responses are taken in order.
+    /// Held during a request, so that responses are applied in order.
     turn: Arc<Mutex<()>>,
 }
 
@@ -54,15 +55,15 @@ struct Known {
     /// Commits above `promoted` and up to `acknowledge` may be acknowledged.
     promoted: Timestamp,
     acknowledge: Timestamp,
-    /// If the last response named the semi-synchronous mode: its timeout, and when it came.
+    /// The semi-synchronous timeout and the time of the last response, if that response reported semi-synchronous mode.
     required: Option<(Duration, Instant)>,
-    /// The last response came from a primary.
+    /// True if the last response came from a cluster that has a standby.
     has_standby: bool,
     /// Why the last request failed.
     failure: Option<String>,
 }
 
-/// A transaction is committed, but must not be acknowledged. It is displayed with the tag of its error code.
+/// The error for a transaction that is committed but must not be acknowledged. Its message starts with its error code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unconfirmed {
     commit_ts: Timestamp,
@@ -70,7 +71,7 @@ pub struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// `reason` continues the words "committed at T, but".
+    /// Creates the error. `reason` completes the sentence "the transaction is committed at T, but".
     pub fn new(commit_ts: Timestamp, reason: impl Into<String>) -> Self {
         Self { commit_ts, reason: reason.into() }
     }
@@ -114,12 +115,12 @@ impl Known {
 }
 
 impl Confirmations {
-    /// Nothing is known yet.
+    /// Creates an empty state. No request is sent yet.
     pub fn new(source: Arc<dyn ConfirmationSource>) -> Self {
         Self { source, known: watch::Sender::default(), turn: Arc::default() }
     }
 
-    /// Renews the lease in the background if less than half of it is left at `now`. For the start of a commit.
+    /// Renews the lease in the background if less than half of it is left at `now`. Call this when a commit begins.
     pub fn prepare(&self, now: Timestamp) {
         let is_due = {
             let known = self.known.borrow();
@@ -134,7 +135,8 @@ impl Confirmations {
         }
     }
 
-    /// Whether a commit at about `now` will wait for the standby; `None` if placement does not say so in time.
+    /// Returns whether a commit at about `now` will wait for the standby, or `None` if placement does not respond in
+    /// time.
     pub async fn is_required(&self, now: Timestamp) -> Option<bool> {
         let known = || self.known.borrow().is_required(now);
         if let Some(is_required) = known() {
@@ -150,15 +152,16 @@ impl Confirmations {
         Box::pin(timeout(MODE_WAIT_MAX, asked)).await.ok().flatten()
     }
 
-    /// Whether a commit at about `now` is to be replicated, in either mode; `None` as for [`Self::is_required`].
+    /// Returns whether a commit at about `now` will be replicated in either mode, or `None` if placement does not
+    /// respond in time.
     pub async fn is_replicated(&self, now: Timestamp) -> Option<bool> {
         Some(self.is_required(now).await? || self.known.borrow().has_standby)
     }
 
-    /// Asks placement for the mode and a new lease, unless a request is in progress. For stores.
+    /// Requests the mode and a new lease from placement, unless a request is in flight. Stores use this method.
     #[doc(hidden)]
     pub async fn refresh(&self) {
-        // Not in a turn of its own: a request that hangs must not delay those of commits.
+        // The mutex is not held during this request, so that a hung request cannot delay commits.
         let changes = self.known.subscribe();
         let request = ConfirmationRequest { wait: Wait::None.into(), known_ts: 0 };
         let is_idle = self.turn.try_lock().is_ok();
@@ -171,13 +174,13 @@ impl Confirmations {
         }
     }
 
-    /// True if placement's last response said that commits wait.
+    /// True if placement's last response reported that commits must wait for the standby.
     #[doc(hidden)]
     pub fn was_required(&self) -> bool {
         self.known.borrow().required.is_some()
     }
 
-    /// True if placement's last response came from a primary.
+    /// True if placement's last response reported that the cluster has a standby.
     #[doc(hidden)]
     pub fn had_standby(&self) -> bool {
         self.known.borrow().has_standby
@@ -192,7 +195,8 @@ impl Confirmations {
         commit_ts <= self.known.borrow().promoted
     }
 
-    /// Waits until a complete commit may be acknowledged: for the timeout of the mode, but within `limits`.
+    /// Waits until a finished commit may be acknowledged. The timeout is the semi-synchronous timeout, clamped to
+    /// `limits`.
     ///
     /// # Errors
     /// [`Unconfirmed`].
@@ -217,7 +221,7 @@ impl Confirmations {
         }
     }
 
-    /// Waits up to a second for any commit of the cluster to wait for the standby. For stores.
+    /// Waits up to a second until some commit in the cluster is waiting for the standby. Stores use this method.
     ///
     /// # Errors
     /// Placement did not respond.
@@ -232,14 +236,14 @@ impl Confirmations {
             if let Some(outcome) = outcome() {
                 return outcome;
             }
-            // A timestamp that the program made up may lie beyond every lease.
+            // In asynchronous mode, succeed even beyond the lease: the application may have supplied any timestamp.
             if self.ask(Wait::Progress).await == Some(false) {
                 return outcome().unwrap_or(Ok(()));
             }
         }
     }
 
-    /// One request, in the caller's turn. Returns whether commits wait for the standby.
+    /// Sends one request and returns whether commits must wait for the standby. The caller must hold the mutex.
     async fn ask(&self, wait: Wait) -> Option<bool> {
         let known_ts = self.known.borrow().acknowledge.0;
         match self.send(ConfirmationRequest { wait: wait.into(), known_ts }).await {

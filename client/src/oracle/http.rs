@@ -1,5 +1,6 @@
-//! Timestamps from `nokv tso` over HTTP: `GET /tso?batch=N` → `{"timestamp":first,"count":N}`, over one connection that
-//! is kept. Every timestamp server of NoKV's supports this; [`crate::NetworkOracle`] costs less where it can.
+//! Timestamps from `nokv tso` over one persistent HTTP connection: `GET /tso?batch=N` returns
+//! `{"timestamp":first,"count":N}`. All NoKV timestamp servers support HTTP, but the stream that
+//! [`crate::NetworkOracle`] prefers is cheaper.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::queue::{OracleQueue, Way};
+use super::queue::{OracleQueue, OracleTransport};
 use crate::error::{InvalidInput, Result};
 use crate::oracle::{OracleError, TimestampOracle};
 
@@ -28,7 +29,7 @@ const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// A client of `nokv tso` over HTTP. Calls that arrive while a request is in flight are batched into the next one.
 #[derive(Debug)]
 pub struct HttpOracle {
-    queue: OracleQueue<HttpWay>,
+    queue: OracleQueue<HttpTransport>,
 }
 
 /// Address and timeouts of the oracle.
@@ -75,10 +76,10 @@ impl OracleTarget {
         self.tls = if self.is_secure { tls.map(|tls| tls.never_plain()) } else { tls };
     }
 
-    /// Identity towards the server.
+    /// Returns the client's TLS identity.
     ///
     /// # Errors
-    /// The URL asks for encryption, and there is none.
+    /// Fails if the URL uses `https` and no identity is configured.
     pub(crate) fn tls(&self) -> std::result::Result<Option<&Tls>, OracleError> {
         if self.is_secure && self.tls.is_none() {
             let text = format!("https://{} requires certificates (`Options::tls`, --certs-dir)", self.authority);
@@ -98,13 +99,13 @@ impl HttpOracle {
     /// # Errors
     /// [`InvalidInput::Address`] if the URL is invalid.
     pub fn new(url: &str) -> Result<Self> {
-        Ok(HttpOracle { queue: OracleQueue::new(HttpWay::new(OracleTarget::parse(url)?)) })
+        Ok(HttpOracle { queue: OracleQueue::new(HttpTransport::new(OracleTarget::parse(url)?)) })
     }
 
     /// Sets the connect timeout (default 1 s) and the request timeout (default 2 s), which also delays queued callers.
     /// Call it before the first timestamp is allocated.
     pub fn with_timeouts(mut self, connect: Duration, request: Duration) -> Self {
-        let target = &mut self.queue.way_mut().target;
+        let target = &mut self.queue.transport_mut().target;
         target.connect_timeout = connect;
         target.request_timeout = request;
         self
@@ -112,7 +113,7 @@ impl HttpOracle {
 
     /// Enables TLS if an identity is given. Call it before the first timestamp is allocated.
     pub fn with_tls(mut self, tls: Option<Tls>) -> Self {
-        self.queue.way_mut().target.set_tls(tls);
+        self.queue.transport_mut().target.set_tls(tls);
         self
     }
 }
@@ -123,21 +124,21 @@ impl TimestampOracle for HttpOracle {
     }
 }
 
-/// Requests over one connection. A clone has a connection of its own.
+/// Sends timestamp requests over one HTTP connection. A clone opens its own connection.
 #[derive(Debug)]
-pub(crate) struct HttpWay {
+pub(crate) struct HttpTransport {
     target: OracleTarget,
     connection: Option<SendRequest<Empty<Bytes>>>,
 }
 
-impl Clone for HttpWay {
+impl Clone for HttpTransport {
     fn clone(&self) -> Self {
-        HttpWay::new(self.target.clone())
+        HttpTransport::new(self.target.clone())
     }
 }
 
-impl Way for HttpWay {
-    /// Reserves timestamps. A kept connection that turns out to be dead is replaced once.
+impl OracleTransport for HttpTransport {
+    /// Allocates timestamps. If the existing connection is broken, reconnects and retries once.
     async fn reserve(&mut self, count: u32) -> std::result::Result<Timestamp, OracleError> {
         let kept = self.connection.take().filter(|connection| !connection.is_closed());
         if let Some(mut kept) = kept
@@ -156,9 +157,9 @@ impl Way for HttpWay {
     }
 }
 
-impl HttpWay {
+impl HttpTransport {
     pub(crate) fn new(target: OracleTarget) -> Self {
-        HttpWay { target, connection: None }
+        HttpTransport { target, connection: None }
     }
 
     async fn connect(&self) -> std::result::Result<SendRequest<Empty<Bytes>>, OracleError> {
@@ -166,7 +167,7 @@ impl HttpWay {
         let tls = target.tls()?;
         let connect = || async {
             let stream = TcpStream::connect(&target.authority).await?;
-            // Without it a request waits for the acknowledgement of the one before.
+            // With Nagle's algorithm, a request would wait for the TCP acknowledgement of the previous request.
             stream.set_nodelay(true)?;
             Ok(stream)
         };
@@ -175,7 +176,7 @@ impl HttpWay {
         let stream = stream.map_err(|error| target.unavailable(error))?;
         let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(|error| target.unavailable(error))?;
-        // It ends with the sender, or when the peer goes; the sender notices either.
+        // The task ends when the sender is dropped or the server disconnects. The sender reports any error.
         tokio::spawn(async move { drop(connection.await) });
         Ok(sender)
     }

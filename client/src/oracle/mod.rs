@@ -1,5 +1,5 @@
-//! Interface to the timestamp oracle, whose timestamps never repeat and never go back. `NetworkOracle` is a client of
-//! `nokv tso`, and of any other server of placement's stream; `HttpOracle` of the former.
+//! The interface to the timestamp oracle, which allocates strictly increasing timestamps. `NetworkOracle` is a client
+//! of `nokv tso` or any other server of `pdpb.PD/Tso`. `HttpOracle` is a client of the HTTP interface of `nokv tso`.
 //!
 //! | file | what |
 //! | --- | --- |
@@ -28,7 +28,7 @@ pub trait TimestampOracle: Send + Sync + 'static {
     /// They are greater than every timestamp that any client received before this call. Makes one attempt: the client
     /// retries until the operation's deadline.
     ///
-    /// A standby cluster, where nobody writes, returns its resolved timestamp instead, which may repeat.
+    /// A standby cluster is read-only and returns its resolved timestamp instead, which may repeat.
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>>;
 
     /// True if the latest timestamp came from a standby cluster.
@@ -42,14 +42,14 @@ pub trait TimestampOracle: Send + Sync + 'static {
         0
     }
 
-    /// Why the latest try failed, for an oracle that retries by itself; `None` after a success. The client reports it
-    /// when a call of [`Self::timestamps`] times out.
+    /// The error of the latest attempt, if the oracle retries internally, or `None` after a success. The client reports
+    /// this error when a call of [`Self::timestamps`] times out.
     fn last_failure(&self) -> Option<OracleError> {
         None
     }
 
-    /// Who knows which commits a standby has confirmed. Without one, a client leaves the wait for a semi-synchronous
-    /// standby to the stores, and a store does not wait.
+    /// The source of standby confirmations. Without a source, a client lets the stores wait for a semi-synchronous
+    /// standby, and a store does not wait at all.
     fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
         None
     }

@@ -1,5 +1,5 @@
-//! Timestamps from a server of `pdpb.PD/Tso`, a stream of requests and responses that costs a fraction of a request
-//! over HTTP; and from a server that has only HTTP, by HTTP. `nokv tso` has both on one port.
+//! Timestamps from a `pdpb.PD/Tso` stream, which costs much less per request than HTTP. If the server does not support
+//! the stream, the client falls back to HTTP. `nokv tso` serves both protocols on one port.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use nokv_transport::tls::Tls;
 use tokio::time::timeout;
 use tonic::transport::Endpoint;
 
-use super::http::{HttpWay, OracleTarget};
-use super::queue::{OracleQueue, Way};
+use super::http::{HttpTransport, OracleTarget};
+use super::queue::{OracleQueue, OracleTransport};
 use super::tso_stream::{TsoStream, first_of};
 use crate::error::Result;
 use crate::oracle::{OracleError, TimestampOracle};
@@ -22,7 +22,7 @@ use crate::rpc::grpc::{failure, innermost};
 /// while a request is in flight are batched into the next one.
 #[derive(Debug)]
 pub struct NetworkOracle {
-    queue: OracleQueue<EitherWay>,
+    queue: OracleQueue<FallbackTransport>,
 }
 
 impl NetworkOracle {
@@ -32,26 +32,27 @@ impl NetworkOracle {
     /// [`crate::InvalidInput::Address`] if the URL is invalid.
     pub fn new(url: &str) -> Result<Self> {
         let target = OracleTarget::parse(url)?;
-        let stream = StreamWay { target: target.clone(), open: None };
-        let way = EitherWay { stream, http: HttpWay::new(target), served: Served::NotKnown };
-        Ok(NetworkOracle { queue: OracleQueue::new(way) })
+        let stream = StreamTransport { target: target.clone(), open: None };
+        let transport = FallbackTransport { stream, http: HttpTransport::new(target), served: Served::NotKnown };
+        Ok(NetworkOracle { queue: OracleQueue::new(transport) })
     }
 
     /// Sets the connect timeout (default 1 s) and the request timeout (default 2 s), which also delays queued callers.
     /// Call it before the first timestamp is allocated.
     pub fn with_timeouts(mut self, connect: Duration, request: Duration) -> Self {
-        let way = self.queue.way_mut();
-        let target = OracleTarget { connect_timeout: connect, request_timeout: request, ..way.stream.target.clone() };
-        way.http = HttpWay::new(target.clone());
-        way.stream.target = target;
+        let transport = self.queue.transport_mut();
+        let target =
+            OracleTarget { connect_timeout: connect, request_timeout: request, ..transport.stream.target.clone() };
+        transport.http = HttpTransport::new(target.clone());
+        transport.stream.target = target;
         self
     }
 
     /// Enables TLS if an identity is given. Call it before the first timestamp is allocated.
     pub fn with_tls(mut self, tls: Option<Tls>) -> Self {
-        let way = self.queue.way_mut();
-        way.stream.target.set_tls(tls);
-        way.http = HttpWay::new(way.stream.target.clone());
+        let transport = self.queue.transport_mut();
+        transport.stream.target.set_tls(tls);
+        transport.http = HttpTransport::new(transport.stream.target.clone());
         self
     }
 }
@@ -71,13 +72,13 @@ enum Served {
 }
 
 #[derive(Clone, Debug)]
-struct EitherWay {
-    stream: StreamWay,
-    http: HttpWay,
+struct FallbackTransport {
+    stream: StreamTransport,
+    http: HttpTransport,
     served: Served,
 }
 
-impl Way for EitherWay {
+impl OracleTransport for FallbackTransport {
     async fn reserve(&mut self, count: u32) -> std::result::Result<Timestamp, OracleError> {
         let (served, answer) = match self.served {
             Served::Stream => (Served::Stream, self.stream.reserve(count).await),
@@ -87,27 +88,27 @@ impl Way for EitherWay {
                 answer => (Served::Stream, answer),
             },
         };
-        // After a failure it may be another server, that serves otherwise.
+        // After a failure, detect the protocol again, because the server may have been replaced.
         self.served = if answer.is_ok() { served } else { Served::NotKnown };
         answer
     }
 }
 
-/// Requests over one stream. A clone opens its own.
+/// Sends timestamp requests over one stream. A clone opens its own stream.
 #[derive(Debug)]
-struct StreamWay {
+struct StreamTransport {
     target: OracleTarget,
     open: Option<TsoStream>,
 }
 
-impl Clone for StreamWay {
+impl Clone for StreamTransport {
     fn clone(&self) -> Self {
-        StreamWay { target: self.target.clone(), open: None }
+        StreamTransport { target: self.target.clone(), open: None }
     }
 }
 
-impl Way for StreamWay {
-    /// Reserves timestamps. A kept stream that turns out to be dead is replaced once.
+impl OracleTransport for StreamTransport {
+    /// Allocates timestamps. If the existing stream is broken, reconnects and retries once.
     async fn reserve(&mut self, count: u32) -> std::result::Result<Timestamp, OracleError> {
         let kept = self.open.take();
         if let Some(mut kept) = kept
@@ -123,7 +124,7 @@ impl Way for StreamWay {
     }
 }
 
-impl StreamWay {
+impl StreamTransport {
     async fn connect(&self) -> std::result::Result<TsoStream, OracleError> {
         let target = &self.target;
         let tls = target.tls()?;
@@ -139,7 +140,7 @@ impl StreamWay {
     }
 
     async fn ask(&self, open: &mut TsoStream, count: u32) -> std::result::Result<TsoResponse, OracleError> {
-        // Whichever cluster it is: the URL is all that is known of it.
+        // Cluster id 0 matches any cluster. Only the server's URL is known here.
         let asked = timeout(self.target.request_timeout, open.ask(0, count, false)).await;
         let asked = asked.map_err(|_| self.target.unavailable("request timed out"))?;
         asked.map_err(|status| self.target.unavailable(failure(&status)))

@@ -1,8 +1,8 @@
-//! Batching of timestamp requests: callers that come while a request to the oracle is in flight share the next one.
+//! Batching of timestamp requests. Callers that arrive while a request is in flight share the next request.
 //!
 //! ```text
-//! callers ──▶ queue ──▶ worker: takes all who wait ──▶ one request ──▶ hands out the range in order
-//!                          ▲───────────────────────────────────────────────┘ (who came meanwhile is next)
+//! callers ──▶ queue ──▶ worker: drains the queue ────▶ one request ──▶ distributes the range in order
+//!                          ▲───────────────────────────────────────────────┘ (next batch)
 //! ```
 
 use std::future::Future;
@@ -15,25 +15,25 @@ use crate::oracle::OracleError;
 
 /// Maximum number of timestamps per request.
 const BATCH_MAX: u32 = 10_000;
-/// Maximum number of waiting callers; the next one is refused.
+/// The maximum number of waiting callers. Further callers are rejected.
 const WAITERS_MAX: usize = 10_000;
 
 /// Transport of requests to the oracle.
-pub(crate) trait Way: Clone + Send + 'static {
-    /// Reserves `count` timestamps that follow one another, and returns the first. One try, within its own time.
+pub(crate) trait OracleTransport: Clone + Send + 'static {
+    /// Allocates `count` consecutive timestamps and returns the first. Implementations must apply their own timeout.
     fn reserve(&mut self, count: u32) -> impl Future<Output = Result<Timestamp, OracleError>> + Send;
 
-    /// True if the last answer came from a standby: it stands for the whole batch, and may equal the one before.
+    /// True if the last response came from a standby. Its timestamp applies to the whole batch and may repeat.
     fn has_repeated(&self) -> bool {
         false
     }
 }
 
-/// The callers of one oracle.
+/// The queue of callers that wait for timestamps from one oracle.
 #[derive(Debug)]
 pub(crate) struct OracleQueue<W> {
-    way: W,
-    /// The queue of the worker, which is started when first needed: only then is there a runtime for sure.
+    transport: W,
+    /// The worker's queue. The worker starts on first use, because there may be no runtime before then.
     queue: Mutex<Option<mpsc::Sender<Waiter>>>,
 }
 
@@ -43,14 +43,14 @@ struct Waiter {
     answer: oneshot::Sender<Result<Timestamp, OracleError>>,
 }
 
-impl<W: Way> OracleQueue<W> {
-    pub(crate) fn new(way: W) -> Self {
-        OracleQueue { way, queue: Mutex::new(None) }
+impl<W: OracleTransport> OracleQueue<W> {
+    pub(crate) fn new(transport: W) -> Self {
+        OracleQueue { transport, queue: Mutex::new(None) }
     }
 
-    /// The way, to be changed before the first timestamp is drawn.
-    pub(crate) fn way_mut(&mut self) -> &mut W {
-        &mut self.way
+    /// Returns the transport. Changes must be made before the first timestamp is allocated.
+    pub(crate) fn transport_mut(&mut self) -> &mut W {
+        &mut self.transport
     }
 
     pub(crate) async fn timestamps(&self, count: u32) -> Result<Timestamp, OracleError> {
@@ -68,11 +68,11 @@ impl<W: Way> OracleQueue<W> {
     fn queue(&self) -> mpsc::Sender<Waiter> {
         let mut queue = self.queue.lock();
         match queue.as_ref() {
-            // A closed queue: the runtime of its worker is gone.
+            // The queue is closed if the worker's runtime has shut down. A new worker is then started.
             Some(queue) if !queue.is_closed() => queue.clone(),
             _ => {
                 let (sender, receiver) = mpsc::channel(WAITERS_MAX);
-                tokio::spawn(Worker { way: self.way.clone(), last: Timestamp::ZERO }.run(receiver));
+                tokio::spawn(Worker { transport: self.transport.clone(), last: Timestamp::ZERO }.run(receiver));
                 queue.insert(sender).clone()
             }
         }
@@ -81,12 +81,12 @@ impl<W: Way> OracleQueue<W> {
 
 /// The one task that sends requests to the oracle.
 struct Worker<W> {
-    way: W,
-    /// The largest timestamp seen: the next must be above it.
+    transport: W,
+    /// The largest timestamp received so far. The next timestamp must be greater.
     last: Timestamp,
 }
 
-impl<W: Way> Worker<W> {
+impl<W: OracleTransport> Worker<W> {
     async fn run(mut self, mut queue: mpsc::Receiver<Waiter>) {
         let mut held = None;
         let mut waiters = Vec::new();
@@ -111,14 +111,14 @@ impl<W: Way> Worker<W> {
                 count += waiter.count;
                 waiters.push(waiter);
             }
-            let answer = self.way.reserve(count).await;
-            let is_repeated = self.way.has_repeated();
+            let answer = self.transport.reserve(count).await;
+            let is_repeated = self.transport.has_repeated();
             let answer = answer.and_then(|first| match is_repeated {
                 true if first == self.last => Ok(first),
                 true => self.check(first, 1),
                 false => self.check(first, count),
             });
-            hand_out(&mut waiters, answer, is_repeated);
+            distribute(&mut waiters, answer, is_repeated);
         }
     }
 
@@ -131,14 +131,14 @@ impl<W: Way> Worker<W> {
     }
 }
 
-fn hand_out(waiters: &mut Vec<Waiter>, answer: Result<Timestamp, OracleError>, is_repeated: bool) {
+fn distribute(waiters: &mut Vec<Waiter>, answer: Result<Timestamp, OracleError>, is_repeated: bool) {
     let mut next = answer;
     for waiter in waiters.drain(..) {
         let mine = next.clone();
         if !is_repeated {
             next = next.map(|first| Timestamp(first.0 + u64::from(waiter.count)));
         }
-        // Who no longer waits has given up; its timestamps are lost, which is what timestamps are for.
+        // If the caller was cancelled, its timestamps are never used, which is harmless.
         let _ = waiter.answer.send(mine);
     }
 }

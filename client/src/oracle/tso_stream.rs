@@ -1,5 +1,5 @@
-//! One open stream of `pdpb.PD/Tso`: a request goes out, its response comes back, one at a time. Its owner decides when
-//! to open another.
+//! One open `pdpb.PD/Tso` stream, with one request in flight at a time.
+//! The owner of the stream decides when to reconnect.
 
 use futures_util::stream::unfold;
 use nokv_percolator::Timestamp;
@@ -11,7 +11,7 @@ use tonic::{Status, Streaming};
 
 use crate::oracle::OracleError;
 
-/// A stream of timestamp requests. After an error it is of no use any more.
+/// A stream of timestamp requests. It cannot be used after an error.
 #[derive(Debug)]
 pub(crate) struct TsoStream {
     requests: mpsc::Sender<TsoRequest>,
@@ -19,10 +19,10 @@ pub(crate) struct TsoStream {
 }
 
 impl TsoStream {
-    /// Opens one over a connection.
+    /// Opens a stream over `channel`.
     ///
     /// # Errors
-    /// The server's, or the connection's.
+    /// Fails if the server rejects the stream or the connection breaks.
     pub(crate) async fn open(channel: Channel) -> Result<Self, Status> {
         // One request is in flight at a time.
         let (requests, queued) = mpsc::channel(1);
@@ -31,10 +31,10 @@ impl TsoStream {
         Ok(TsoStream { requests, answers })
     }
 
-    /// Asks for `count` timestamps of cluster `cluster_id`; 0 = any cluster.
+    /// Requests `count` timestamps from the cluster `cluster_id`. Zero matches any cluster.
     ///
     /// # Errors
-    /// The stream has ended, or ends with the server's reason.
+    /// Fails if the stream has ended. The status includes the server's reason, if it sent one.
     pub(crate) async fn ask(
         &mut self,
         cluster_id: u64,
@@ -48,7 +48,7 @@ impl TsoStream {
     }
 }
 
-/// The first timestamp of a response, which names the last.
+/// Computes the first timestamp of a batch from the response, which contains the last timestamp.
 pub(crate) fn first_of(answer: &TsoResponse, count: u32) -> Result<Timestamp, OracleError> {
     if let Some(error) = answer.header.as_ref().and_then(|header| header.error.as_ref()) {
         return Err(OracleError::Unavailable(error.message.clone()));

@@ -1,5 +1,5 @@
-//! A directory over a cluster's placement: it needs one address, however regions and stores move. While placement does
-//! not respond, the stores that it named are asked themselves, so that data outlives its outages.
+//! A region directory backed by placement. It needs only one address, even if regions and stores move. While placement
+//! is unavailable, the directory queries the known stores, so that the data remains accessible.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::rpc::grpc::failure;
 pub struct PlacementDirectory {
     link: PlacementLink,
     rpc: Arc<dyn Rpc>,
-    /// Addresses of the stores, as placement returned them last, and its recovery number at that time.
+    /// Placement's recovery number and the store addresses, as of the last lookup.
     stores: Mutex<(u64, BTreeMap<u64, String>)>,
 }
 
@@ -31,7 +31,7 @@ impl PlacementDirectory {
         Self { link, rpc, stores: Mutex::default() }
     }
 
-    /// The known stores; none if they date from before a recovery, since they include the lost ones.
+    /// Returns the known stores. A list from before a recovery is discarded, because it includes the lost stores.
     fn stores(&self) -> MappedMutexGuard<'_, BTreeMap<u64, String>> {
         let (number, mut known) = (self.link.recovery_number(), self.stores.lock());
         if known.0 < number {
@@ -42,7 +42,7 @@ impl PlacementDirectory {
 
     async fn find(&self, key: &[u8]) -> Result<Option<Located>, DirectoryError> {
         if self.stores().is_empty() {
-            // Without them there is nobody to ask when placement does not answer.
+            // Load the stores now, so that they can be queried if placement becomes unavailable.
             self.learn_stores().await.map_err(unreached)?;
         }
         let asked = self.link.ask(|leader| {
@@ -85,7 +85,7 @@ impl RegionDirectory for PlacementDirectory {
         Box::pin(self.find(key))
     }
 
-    /// Address of a store. Asked for when the client does not know it, or has found that it is wrong.
+    /// Reloads the stores and returns the address of `store_id`. Called when the cached address is missing or wrong.
     fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>> {
         Box::pin(async move {
             let learnt = self.learn_stores().await;

@@ -1,10 +1,10 @@
-//! Discovery of placement's leader: the known nodes are asked, the result is kept until it fails, and the search starts
-//! anew then. One address of a cluster is enough: its response names the others, and the leader is asked for them again
-//! from time to time: all that were known at first may be gone one day.
+//! Discovery of placement's leader. The client queries the known nodes and caches the leader until a request to it
+//! fails. One address is enough, because each node's response lists the other members. The member list is refreshed
+//! periodically, because all the original members may eventually be replaced.
 //!
-//! `members.rs` asks the nodes, `choice.rs` decides on the cluster, and `failover.rs` leaves a leader that hangs.
-//! `slow_leader.rs` stays with one that is slow. `census.rs` finds the cluster of a list of stores, and `address.rs`
-//! parses addresses.
+//! `members.rs` queries the nodes, `choice.rs` selects the cluster, and `failover.rs` replaces a leader that hangs.
+//! `slow_leader.rs` keeps a leader that is only slow. `census.rs` identifies the cluster of a list of stores, and
+//! `address.rs` parses addresses.
 
 mod address;
 mod census;
@@ -35,28 +35,28 @@ pub use self::choice::ClusterChoice;
 use self::members::ask_all;
 use crate::error::InvalidInput;
 use crate::refusal::rejected_credentials;
-use crate::rpc::grpc::{never_left, words};
+use crate::rpc::grpc::{never_left, status_text};
 
 /// Timeout for the response of one node that is asked for the leader.
 const QUESTION_MAX: Duration = Duration::from_secs(1);
 /// Timeout of one request to the leader.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 const PATIENCE: Patience = Patience { connect: QUESTION_MAX, ping_every: REQUEST_MAX, ping: QUESTION_MAX };
-/// Number of tries of a request, each time with the current leader, and the pause before the next try.
+/// The number of attempts of a request, each with the current leader, and the backoff between attempts.
 const TRIES: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum size of a response: regions may be many, and their bounds long.
+/// The maximum size of a response, which may list many regions with long keys.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Metadata key that marks the status of [`search_ended`].
 const SEARCH_ENDED: &str = "nokv-search-ended";
-/// What a search says that did not come to its end.
+/// The error message of a leader search that was interrupted.
 const ENDED: &str = "the search for the placement leader was interrupted";
-/// Follows an address that the user has not given.
+/// The advice that error messages append to an address that the user did not supply.
 const ADVERTISED: &str = " (the leader's --advertise-addr; if you can reach only a forwarded port, use a gateway)";
 /// Interval at which the leader is asked for the members.
 const REFRESH: Duration = Duration::from_secs(3);
-/// The same while fewer than [`MEMBERS_ENOUGH`] are known. A growing cluster needs two seconds from the moment it lists
-/// a second node until it can lose the first.
+/// The refresh interval while fewer than [`MEMBERS_ENOUGH`] members are known. It is below the two seconds that a
+/// growing cluster needs between listing a second node and being able to lose the first.
 const REFRESH_FEW: Duration = Duration::from_secs(1);
 const MEMBERS_ENOUGH: usize = 3;
 
@@ -68,26 +68,26 @@ pub struct PlacementLink {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// HOST:PORT of nodes that may know the leader, as the caller gave them.
+    /// The seed addresses (HOST:PORT) that the caller supplied.
     given: BTreeSet<String>,
-    /// The members, as the leader named them last.
+    /// The addresses of the members that the leader last reported.
     members: BTreeSet<String>,
-    /// Other nodes of the cluster, as they were reported last.
+    /// The last reported addresses of the cluster's other nodes.
     stores: BTreeSet<String>,
-    /// Once it is chosen, nodes of other clusters are ignored.
+    /// The selected cluster. Once it is set, nodes of other clusters are ignored.
     cluster: ClusterChoice,
-    /// The highest recovery number seen. Nodes that report a lower one were lost, and are ignored.
+    /// The highest recovery number seen. A node that reports a lower number was declared lost, and is ignored.
     recovery_number: u64,
     leader: Option<PlacementLeader>,
-    /// The search for it that is under way.
+    /// The leader search in progress, if any.
     search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
-    /// Held by the request that asks whether a late leader was replaced.
+    /// Held by the request that checks whether a slow leader has been replaced.
     asking: Arc<tokio::sync::Mutex<()>>,
     followers: failover::Followers,
     /// The last response with the members.
     last_members: Option<GetMembersResponse>,
-    /// True while a task refreshes them from time to time.
-    is_kept_new: bool,
+    /// True while a task refreshes the members periodically.
+    is_refreshing: bool,
     dialer: Dialer,
     /// An address that was given with `https://`.
     secure: Option<String>,
@@ -112,9 +112,9 @@ impl Known {
 /// What a response must have to be accepted.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
-    /// 0 = any.
+    /// The required cluster id. Zero matches any cluster.
     cluster_id: u64,
-    /// This one or a higher one.
+    /// The minimum recovery number.
     recovery_number: u64,
 }
 
@@ -144,12 +144,12 @@ pub struct PlacementLeader {
     pub cluster_id: u64,
     store_id: u64,
     connection: Arc<Channel>,
-    /// True if a request has timed out on the connection before this one.
+    /// True if a request timed out on the previous connection to this leader.
     is_slow: bool,
 }
 
 impl PlacementLeader {
-    /// The leader that `members` names. No other node executes its calls.
+    /// Connects to the leader listed in `members`. Any other node at that address rejects the calls.
     fn named_by(members: &GetMembersResponse, dialer: &Dialer) -> Result<Self, Status> {
         let (address, cluster_id) =
             leader_url(members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
@@ -199,45 +199,47 @@ impl PlacementLink {
         self.dialer().tls
     }
 
-    /// Has `carrier` take all calls. Call it before the link is used.
+    /// Sends all calls through `carrier`. Call it before the link is used.
     #[doc(hidden)]
     pub fn with_carrier(self, carrier: Arc<dyn Carrier>) -> Self {
         self.known.lock().dialer.carrier = Some(carrier);
         self
     }
 
-    /// How it reaches nodes.
+    /// The dialer that opens connections to nodes.
     #[doc(hidden)]
     pub fn dialer(&self) -> Dialer {
         self.known.lock().dialer.clone()
     }
 
-    /// A channel to whoever answers at HOST:PORT; see [`Dialer::dial`].
+    /// Opens a channel to HOST:PORT without checking which node is there. See [`Dialer::dial`].
     #[doc(hidden)]
     pub fn dial(&self, address: &str) -> Result<Channel, Status> {
         self.dialer().dial(address, Patience::STORE)
     }
 
-    /// The same to a store of this cluster; 0 = any. No other node executes its calls.
+    /// Opens a channel to the store `store_id` of this cluster, or to any of its stores if the id is 0. Any other node
+    /// rejects the calls.
     #[doc(hidden)]
     pub fn dial_store(&self, store_id: u64, address: &str) -> Result<Channel, Status> {
         Ok(self.dial(address)?.to(self.cluster().store(store_id)))
     }
 
-    /// Its cluster.
+    /// The cluster that this link has selected.
     #[doc(hidden)]
     pub fn cluster(&self) -> ClusterChoice {
         self.known.lock().cluster.clone()
     }
 
-    /// Shares the cluster with other links. Call it before the link is used.
+    /// Shares the choice of cluster with other links. Call it before the link is used.
     #[doc(hidden)]
     pub fn with_cluster(self, cluster: ClusterChoice) -> Self {
         self.known.lock().cluster = cluster;
         self
     }
 
-    /// Adds the address to the error of a call that has not reached `leader`. The user may never have seen it.
+    /// Adds the leader's address to the error of a call that did not reach it, because the user may not know that
+    /// address.
     #[doc(hidden)]
     pub fn explain(&self, leader: &PlacementLeader, status: Status) -> Status {
         if !(never_left(&status) || status.code() == Code::DeadlineExceeded) || Self::is_refused(&status) {
@@ -247,10 +249,10 @@ impl PlacementLink {
             true => "",
             false => ADVERTISED,
         };
-        Status::new(status.code(), format!("{}: {}{advice}", leader.address, words(&status)))
+        Status::new(status.code(), format!("{}: {}{advice}", leader.address, status_text(&status)))
     }
 
-    /// Fault of the known addresses, if there are any, and none of them can be one.
+    /// Returns an error if no known address is valid, or if an `https://` address is used without certificates.
     #[doc(hidden)]
     pub fn fault(&self) -> Option<InvalidInput> {
         {
@@ -301,11 +303,11 @@ impl PlacementLink {
         if let Some(fault) = self.fault() {
             return Err(Status::invalid_argument(fault.to_string()));
         }
-        // All who come during a search share its result: each connection made for one of them would slow down the rest.
+        // Concurrent callers share one search, because a connection for each caller would slow all of them down.
         let search = {
             let mut known = self.known.lock();
             let begin = || {
-                // A task of its own: whoever began it may give up, and the others must not wait for that one.
+                // The search runs in a separate task, so that it continues if the caller that started it is cancelled.
                 let search = tokio::spawn(search(Arc::downgrade(&self.known)));
                 let ended = |_| Err(search_ended());
                 search.map(move |found| found.unwrap_or_else(ended)).boxed().shared()
@@ -325,7 +327,7 @@ impl PlacementLink {
         known.leader.as_ref().and(known.last_members.clone())
     }
 
-    /// The earlier name of [`Self::last_members`].
+    /// An alias of [`Self::last_members`], kept for compatibility.
     #[doc(hidden)]
     pub fn told(&self) -> Option<GetMembersResponse> {
         self.last_members()
@@ -374,16 +376,16 @@ impl PlacementLink {
             Code::FailedPrecondition if errors::code_of(status.message()) == Some(ErrorCode::ClusterMismatch) => {
                 Some(status.message().to_owned())
             }
-            // The server sent it, and it may quote a key or a name.
+            // The message comes from the server and may quote a key or a name, so it is not searched for errors.
             Code::InvalidArgument | Code::FailedPrecondition => None,
-            _ => rejected_credentials(&words(status)),
+            _ => rejected_credentials(&status_text(status)),
         }
     }
 
     /// The message of a status, with advice if this client was rejected.
     #[must_use]
     pub fn reason(status: &Status) -> String {
-        errors::plain(&Self::rejection(status).unwrap_or_else(|| words(status))).into_owned()
+        errors::plain(&Self::rejection(status).unwrap_or_else(|| status_text(status))).into_owned()
     }
 
     /// Sends a request to the leader. If that node has lost leadership or does not respond, the request goes to the new
@@ -403,7 +405,7 @@ impl PlacementLink {
                     Err(status) if !may_have_moved(&status) => return Err(status),
                     Err(status) => self.explain(&leader, status),
                 },
-                // Somebody else has an address for now, and the own cluster has no leader.
+                // A node of another cluster currently has one of the addresses, and this cluster has no leader.
                 Err(status) if status.code() == Code::FailedPrecondition && self.cluster_id() != 0 => {
                     Status::unavailable(status.message())
                 }
@@ -449,8 +451,8 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     let (members, leader) = found?;
     known.take_in(members);
     known.leader = Some(leader.clone());
-    if !std::mem::replace(&mut known.is_kept_new, true) {
-        tokio::spawn(keep_new(Arc::downgrade(&link)));
+    if !std::mem::replace(&mut known.is_refreshing, true) {
+        tokio::spawn(refresh_members(Arc::downgrade(&link)));
     }
     Ok(leader)
 }
@@ -463,7 +465,7 @@ fn search_ended() -> Status {
 }
 
 /// Refreshes the members, as long as the link is in use.
-async fn keep_new(link: Weak<Mutex<Known>>) {
+async fn refresh_members(link: Weak<Mutex<Known>>) {
     let mut has_failed = false;
     loop {
         let Some(are_few) = link.upgrade().map(|known| known.lock().members.len() < MEMBERS_ENOUGH) else { return };
@@ -482,8 +484,8 @@ async fn keep_new(link: Weak<Mutex<Known>>) {
     }
 }
 
-/// The members according to the leader or, if that is unknown or does not answer, to any known node: an idle client has
-/// to follow them, too.
+/// Requests the members from the leader, or from any known node if the leader is unknown or does not respond. This
+/// keeps the list of an idle client up to date.
 async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse> {
     let (leader, mut addresses, expected, dialer) = {
         let link = link.upgrade()?;
@@ -491,7 +493,7 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
         (known.leader.clone(), known.addresses(), known.expected(), known.dialer.clone())
     };
     if let Some(leader) = leader {
-        // A node of another cluster may have taken over its address.
+        // A node of another cluster may have taken over the leader's address.
         let is_ours = |members: &GetMembersResponse| {
             let cluster_id = members.header.as_ref().map_or(0, |header| header.cluster_id);
             expected.check(&leader.address, cluster_id, members).is_ok()
@@ -500,7 +502,7 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
             Ok(Ok(answer)) if is_ours(answer.get_ref()) => return Some(answer.into_inner()),
             Ok(Err(status)) if may_have_moved(&status) && !Recipient::is_refusal(&status) => {}
             Ok(Err(status)) if PlacementLink::is_refused(&status) => return None,
-            // Its name may stay the leader's, but this connection leads to somebody else.
+            // The leader's host name may still be right, but this connection leads to another node.
             Ok(_) => PlacementLink { known: link.upgrade()? }.lost(&leader),
             Err(_) => addresses.retain(|address| **address != *leader.address),
         }
@@ -508,7 +510,7 @@ async fn current_members(link: &Weak<Mutex<Known>>) -> Option<GetMembersResponse
     ask_all(&addresses, expected, &dialer).await.ok()
 }
 
-/// True if another node may serve the request that this one does not.
+/// True if another node may be able to serve a request that failed with `status`.
 pub(crate) fn may_have_moved(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled)
 }
@@ -530,7 +532,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_who_come_at_once_search_once() {
+    async fn concurrent_callers_share_one_leader_search() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let link = PlacementLink::new([listener.local_addr().unwrap().to_string()]);
         let all: Vec<_> = (0..500)
@@ -542,7 +544,7 @@ mod tests {
             })
             .collect();
         let mut dialled = Vec::new();
-        // Nobody answers, so that the search takes its whole time.
+        // The server never responds, so the search runs until its timeout.
         while let Ok(accepted) = timeout(QUESTION_MAX * 2, listener.accept()).await {
             dialled.push(accepted.unwrap());
         }
@@ -551,13 +553,13 @@ mod tests {
             assert!(failed.message().contains("request timed out"), "{failed}");
         }
         assert!(dialled.len() <= 2, "{} connections", dialled.len());
-        // The next one begins anew.
+        // The next call starts a new search.
         let next = link.leader();
         assert!(tokio::join!(next, listener.accept()).1.is_ok());
     }
 
     #[test]
-    fn what_can_be_no_address_is_known_at_once() {
+    fn invalid_addresses_are_detected_without_connecting() {
         let fault = |given: &[&str]| PlacementLink::new(given.iter().map(|address| address.to_string())).fault();
         for right in ["10.0.0.1:20160", "http://node:1/", "[::1]:20160"] {
             assert_eq!(fault(&[right, "nonsense"]), None, "{right}");

@@ -1,5 +1,5 @@
-//! Timestamps from a cluster's placement: a stream to its leader, and to the next one when that changes. A leader that
-//! fails is given up at once, and a slow one when the others know a new one.
+//! Timestamps from placement, over a stream to its current leader. The client leaves a failed leader immediately, and
+//! leaves a slow leader when the other members report a new leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,23 +16,23 @@ use tonic::{Code, Status};
 
 use super::link::{PlacementLeader, PlacementLink};
 use crate::oracle::confirmations::{ConfirmationSource, MODE_LEASE_MS};
-use crate::oracle::queue::{OracleQueue, Way};
+use crate::oracle::queue::{OracleQueue, OracleTransport};
 use crate::oracle::tso_stream::{TsoStream, first_of};
 use crate::oracle::{OracleError, TimestampOracle};
 use crate::rpc::grpc::failure;
 
-/// Timeout of a request, which is tried with one leader after another.
+/// The total timeout of a request, including retries with other leaders.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the response of one leader.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// The pause before the next try.
+/// The backoff between attempts.
 const PAUSE: Duration = Duration::from_millis(25);
 
 /// A client of placement's timestamp oracle. Calls that arrive while a request is in flight are batched into the next
 /// one.
 #[derive(Debug)]
 pub struct PlacementOracle {
-    queue: OracleQueue<LeaderWay>,
+    queue: OracleQueue<LeaderTransport>,
     link: PlacementLink,
     has_repeated: Arc<AtomicBool>,
     history: Arc<AtomicU64>,
@@ -45,13 +45,14 @@ impl PlacementOracle {
         Self::over(link, true)
     }
 
-    /// The same, but its timestamps never repeat. A standby has a limited number of those while replication is stalled.
+    /// As [`PlacementOracle::new`], but timestamps never repeat. While replication is stalled, a standby can allocate
+    /// only a limited number of distinct timestamps.
     pub fn distinct(link: PlacementLink) -> Self {
         Self::over(link, false)
     }
 
     fn over(link: PlacementLink, accepts_repeat: bool) -> Self {
-        let way = LeaderWay {
+        let transport = LeaderTransport {
             link,
             open: None,
             last_failure: Arc::default(),
@@ -60,11 +61,11 @@ impl PlacementOracle {
             history: Arc::default(),
         };
         Self {
-            link: way.link.clone(),
-            last_failure: way.last_failure.clone(),
-            has_repeated: way.has_repeated.clone(),
-            history: way.history.clone(),
-            queue: OracleQueue::new(way),
+            link: transport.link.clone(),
+            last_failure: transport.last_failure.clone(),
+            has_repeated: transport.has_repeated.clone(),
+            history: transport.history.clone(),
+            queue: OracleQueue::new(transport),
         }
     }
 }
@@ -106,8 +107,8 @@ impl ConfirmationSource for PlacementOracle {
                 if status.code() != Code::Unimplemented || request.wait() == Wait::Demand {
                     return Err(OracleError::Unavailable(format!("placement: {}", PlacementLink::reason(&status))));
                 }
-                // An earlier release has no standby. As placement would, a lease is made of a timestamp that was
-                // allocated before that was found.
+                // Placement runs an earlier release, which supports no standby. Compute the lease as placement would,
+                // from a timestamp that was allocated before this response.
                 if let Some(now) = now {
                     let acknowledge_ts = now.later(MODE_LEASE_MS).0;
                     return Ok(ConfirmationResponse { acknowledge_ts, ..ConfirmationResponse::default() });
@@ -118,9 +119,9 @@ impl ConfirmationSource for PlacementOracle {
     }
 }
 
-/// Requests over one stream to the leader. A clone opens its own.
+/// Sends timestamp requests over one stream to the leader. A clone opens its own stream.
 #[derive(Debug)]
-struct LeaderWay {
+struct LeaderTransport {
     link: PlacementLink,
     open: Option<(PlacementLeader, TsoStream)>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
@@ -129,9 +130,9 @@ struct LeaderWay {
     has_repeated: Arc<AtomicBool>,
 }
 
-impl Clone for LeaderWay {
+impl Clone for LeaderTransport {
     fn clone(&self) -> Self {
-        LeaderWay {
+        LeaderTransport {
             link: self.link.clone(),
             open: None,
             last_failure: self.last_failure.clone(),
@@ -142,7 +143,7 @@ impl Clone for LeaderWay {
     }
 }
 
-impl Way for LeaderWay {
+impl OracleTransport for LeaderTransport {
     async fn reserve(&mut self, count: u32) -> Result<Timestamp, OracleError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -155,7 +156,8 @@ impl Way for LeaderWay {
             };
             let is_refused = PlacementLink::is_refused(&failed);
             let error = OracleError::Unavailable(format!("placement: {}", failure(&failed)));
-            // A refusal is returned at once, and must not fail later operations that merely time out.
+            // A rejection is returned immediately and not recorded, so that a later timeout is not reported as a
+            // rejection.
             *self.last_failure.lock() = (!is_refused).then(|| error.clone());
             if Instant::now() + PAUSE >= deadline || is_refused {
                 return Err(error);
@@ -169,8 +171,8 @@ impl Way for LeaderWay {
     }
 }
 
-impl LeaderWay {
-    /// One request. The inner error is final; with the outer one, another leader may succeed.
+impl LeaderTransport {
+    /// Sends one request. An inner error is final. After an outer error, another leader may succeed.
     async fn once(&mut self, count: u32) -> Result<Result<Timestamp, OracleError>, Status> {
         let late = |_| Status::deadline_exceeded("timestamp request timed out");
         let (leader, mut stream) = match self.open.take() {
@@ -193,7 +195,7 @@ impl LeaderWay {
         match asked.map_err(late).and_then(|answer| answer) {
             Ok(answer) => {
                 self.open = Some((leader, stream));
-                // A standby that has no timestamp yet says so in the header.
+                // A standby that has no timestamp yet reports an error in the header.
                 let has_none = self.accepts_repeat && answer.header.as_ref().is_some_and(|it| it.error.is_some());
                 self.has_repeated.store(answer.repeated || has_none, Ordering::Relaxed);
                 Ok(first_of(&answer, count).inspect(|_| self.history.store(answer.nokv_history, Ordering::Relaxed)))

@@ -1,5 +1,5 @@
-//! Reading many keys: a request for each region. What a transaction is in the way of is read again by itself, so that
-//! the rest need not be.
+//! Batch reads, with one request for each region. A key that is blocked by a lock is read again individually, so that
+//! the rest of the batch need not be repeated.
 
 use std::collections::BTreeMap;
 
@@ -18,17 +18,17 @@ use crate::routing::budget::Budget;
 use crate::routing::spread::{Batch, OnError, Step};
 use crate::txn::mutation::LocatedKey;
 
-/// What has been read so far.
+/// The results of a batch read so far.
 #[derive(Default)]
 struct Read {
     found: Vec<(Bytes, Versioned)>,
-    /// Keys without an answer.
+    /// Keys that the batch requests could not read.
     left: Vec<Bytes>,
 }
 
 impl Client {
-    /// The latest committed values of `keys`, read independently rather than from one snapshot. Missing keys are
-    /// omitted; the second list has the keys that are locked by a transaction, which are not waited for.
+    /// Returns the latest committed values of `keys`, read independently rather than from one snapshot. Missing keys
+    /// are omitted. The method does not wait for locks: it returns the locked keys in the second list.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -65,7 +65,7 @@ impl Client {
     ) -> Result<BTreeMap<Bytes, Versioned>> {
         let keys = self.checked(keys)?;
         let budget = self.budget("batch get");
-        // Replicas are asked one by one, in turn.
+        // Replica reads are sent key by key, to the replicas in round-robin order.
         let Read { mut found, left } = match keys.len() {
             2.. if self.inner.options.read_from == ReadFrom::Leader => self.read_batches(keys, point, &budget).await?,
             _ => Read { left: keys, ..Read::default() },
@@ -103,7 +103,7 @@ impl Client {
         let response = match self.attempt(&route, request, &mut budget).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),
-            // One by one they fit.
+            // The response is too large, so the keys are read individually.
             Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
                 read.lock().left.extend(keys());
                 return Ok(Step::Done);

@@ -1,5 +1,5 @@
-//! Reading keys at a timestamp: one, or many at once.
-//! What is in the way of a read is resolved, or waited for.
+//! Point reads and batch reads at a timestamp.
+//! A read that encounters a lock resolves the lock or waits for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,25 +16,25 @@ use crate::routing::budget::Budget;
 use crate::txn::key_error;
 use crate::txn::known_outcomes::TxnOutcome;
 
-/// How long a read of the newest version tries to resolve a lock before it looks at the key again, at first.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// How long a read of the latest version initially tries to resolve a lock before it reads the key again.
+const REREAD_AFTER: Duration = Duration::from_millis(500);
 
 /// A value, and when it was committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
     /// The value.
     pub value: Bytes,
-    /// Commit timestamp of the transaction that wrote it. A key that is written again, with the same value or another,
-    /// has a larger one.
+    /// The commit timestamp of the transaction that wrote the value. Every later write of the key has a larger version,
+    /// even if the value is the same.
     pub version: Timestamp,
 }
 
-/// A read of one key.
+/// The parameters of a point read.
 #[derive(Clone, Copy)]
 pub(crate) struct Point {
     pub(crate) at: Timestamp,
     pub(crate) with_version: bool,
-    /// Unless zero: a deletion after it is found too, as an empty value.
+    /// If nonzero, a deletion after this timestamp is returned too, as an empty value.
     written_after: Timestamp,
 }
 
@@ -47,10 +47,10 @@ impl Point {
         Self { with_version: true, ..Self::value(at) }
     }
 
-    /// A value as a store returned it.
+    /// Combines a value and a commit timestamp from a store's response.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a version is missing that was asked for.
+    /// [`Error::Refused`] if the version was requested but the store did not return it.
     pub(crate) fn versioned(self, value: Bytes, commit_ts: u64, address: &str) -> Result<Versioned> {
         if self.with_version && commit_ts == 0 {
             let reason =
@@ -67,7 +67,7 @@ impl Client {
     /// # Errors
     /// [`Error::Locked`] or [`Error::Unavailable`] at the deadline.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        // One key needs no snapshot: the newest version that its leader has is the answer, without a timestamp.
+        // A single key needs no snapshot, so no timestamp is allocated. The leader returns its latest version.
         self.get_at(key, Timestamp::MAX).await
     }
 
@@ -146,7 +146,7 @@ impl Client {
         self.batch_get_points(keys, Point::with_version(at)).await
     }
 
-    /// Reads one key, resolving or waiting for the locks in the way.
+    /// Reads one key. Resolves or waits for any lock that blocks the read.
     pub(crate) async fn read(&self, key: Bytes, point: Point, budget: &mut Budget) -> Result<Option<Versioned>> {
         let encoded = Key::encode(&key);
         let (context, need_commit_ts) = (self.inner.read_tags.context(point.at), point.with_version);
@@ -155,18 +155,19 @@ impl Client {
         let mut from = if nokv_written_after == 0 { self.inner.options.read_from } else { ReadFrom::Leader };
         let mut first_owner = None;
         loop {
-            let (route, answer) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
-            let Some(answer) = self.admit(answer).await? else { continue };
-            let Some(error) = answer.error else {
-                if answer.not_found {
+            let (route, response) = self.read_call(encoded.as_encoded(), &request, from, budget).await?;
+            let Some(response) = self.admit(response).await? else { continue };
+            let Some(error) = response.error else {
+                if response.not_found {
                     return Ok(None);
                 }
-                return point.versioned(answer.value, answer.commit_ts, &route.address).map(Some);
+                return point.versioned(response.value, response.commit_ts, &route.address).map(Some);
             };
             let Some(lock) = error.locked else {
-                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
+                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::message(&error) });
             };
-            // A lock that has replaced the first one is younger than this read, so a hot key cannot starve it.
+            // A lock that replaced the first lock was written after this read began. The read may ignore it, which
+            // prevents starvation on a hot key.
             let is_younger =
                 point.at == Timestamp::MAX && *first_owner.get_or_insert(lock.lock_version) != lock.lock_version;
             let passed = &mut request.context.get_or_insert_default().resolved_locks;
@@ -175,22 +176,25 @@ impl Client {
             } else if !self.read_past(&lock, &mut request) {
                 self.wait_for_lock(lock, point, budget).await?;
             }
-            // A replica may have applied the lock, and not yet its end.
+            // Retry on the leader, because a follower may have applied the lock but not yet its removal.
             from = ReadFrom::Leader;
         }
     }
 
-    /// Resolving a lock takes a timestamp. A read that has none must not wait for the oracle once the lock is gone.
+    /// Resolves or waits for `lock`. Resolution needs the oracle, but a read of the latest version does not. Such a
+    /// read therefore returns periodically to read the key again, in case the lock is gone while the oracle is
+    /// unavailable.
     async fn wait_for_lock(&self, lock: kvrpcpb::LockInfo, point: Point, budget: &mut Budget) -> Result<()> {
-        let patience = LOOK_AGAIN_AFTER.max(budget.elapsed());
+        let patience = REREAD_AFTER.max(budget.elapsed());
         if point.at != Timestamp::MAX || patience >= budget.remaining() {
             return self.resolve(vec![lock], budget).await.map(drop);
         }
         Box::pin(tokio::time::timeout(patience, self.resolve(vec![lock], budget))).await.unwrap_or(Ok(None)).map(drop)
     }
 
-    /// Lets `request` read the value behind `lock` if it belongs to a transaction of this client that is committed and
-    /// whose locks are about to go. Not twice: a store that does not support this (TinyKV's) returns the lock again.
+    /// Lets `request` bypass `lock` if this client has committed the lock's transaction and is still committing its
+    /// secondary keys. Returns false the second time, because a store without this feature (TinyKV) returns the lock
+    /// again.
     fn read_past(&self, lock: &kvrpcpb::LockInfo, request: &mut kvrpcpb::GetRequest) -> bool {
         let owner = lock.lock_version;
         let known = request.context.get_or_insert_default();
@@ -198,7 +202,7 @@ impl Client {
             return false;
         }
         match self.inner.outcomes.finishing(Timestamp(owner), &lock.primary_lock) {
-            // Stores take no version from a lock: its transaction's end has to be there.
+            // A store cannot read a commit timestamp from a lock, so a read that needs the version must wait.
             Some(TxnOutcome::Committed(commit_ts)) if commit_ts.0 <= request.version => {
                 if request.need_commit_ts {
                     return false;

@@ -1,5 +1,5 @@
-//! Reads at a timestamp: single keys, batches and ranges. Each resolves the locks that it meets and continues under
-//! the operation's deadline.
+//! Reads at a timestamp: single keys, batches and ranges. A read resolves the locks that it encounters and retries
+//! until the operation's deadline.
 //!
 //! | file | what |
 //! | --- | --- |

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::placement::link::{PlacementLeader, PlacementLink, may_have_moved};
 use crate::refusal::THIS_CLIENT;
 use crate::routing::budget::{Budget, Wait};
-use crate::rpc::grpc::words;
+use crate::rpc::grpc::status_text;
 
 /// A named snapshot, as listed by [`Client::list_snapshots`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Client {
     /// deadline.
     pub async fn create_snapshot(&self, name: &str) -> Result<Snapshot> {
         let mut budget = self.budget("create snapshot");
-        let version = self.draw(&mut budget).await?;
+        let version = self.allocate_ts(&mut budget).await?;
         if let Err(error) = self.change_snapshot(name, version, &mut budget).await {
             // Asked again after a lost response, placement refuses what is there. Nobody else has this timestamp.
             let is_ours = |known: &NamedSnapshot| known.name == name && known.version == version;
@@ -146,13 +146,13 @@ impl Client {
                 Ok(Err(status)) => status,
                 Err(_) => return Err(budget.expired()),
             };
-            let reason = format!("placement: {}", words(&status));
+            let reason = format!("placement: {}", status_text(&status));
             // A broken connection has other codes too, and so has a rejected certificate.
             let is_broken = may_have_moved(&status) && !PlacementLink::is_refused(&status);
             if !is_broken && !matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) {
                 return Err(refused("placement", errors::of_status(&status)));
             }
-            budget.note_unreached(reason);
+            budget.note_unreachable(reason);
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
     }

@@ -1,5 +1,5 @@
-//! The hook by which a server that reads for other programs limits the time and memory of their requests.
-//! Every response with keys or values passes it before the reader keeps anything of it.
+//! The hook through which a gateway limits the time and memory of the reads that it serves.
+//! Every response with keys or values passes through the hook before the client keeps any of its data.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,11 +10,11 @@ use crate::error::Result;
 
 /// A limit on reads, for NoKV's gateway.
 pub trait ReadLimit: Sync {
-    /// Accounts for the keys and values of a response, and may replace them by equal ones. False if there is no memory
-    /// for them at the moment.
+    /// Accounts for the keys and values of a response, and may replace them with equal copies. Returns false if there
+    /// is currently no memory for them.
     ///
     /// # Errors
-    /// The read is to fail with this error.
+    /// The read fails with the returned error.
     fn hold(&self, bytes: usize, parts: &mut dyn Iterator<Item = &mut Bytes>) -> Result<bool>;
 
     /// Waits until there is memory for a response of `bytes`.
@@ -23,7 +23,7 @@ pub trait ReadLimit: Sync {
 
 /// A response with data.
 pub(crate) trait Parts {
-    /// Its keys and values.
+    /// The response's keys and values.
     fn parts(&mut self) -> impl Iterator<Item = &mut Bytes>;
 }
 
@@ -61,8 +61,8 @@ impl Client {
         client
     }
 
-    /// Passes a response through the limit. `None`: it was dropped while there was no memory, and is to be requested
-    /// again.
+    /// Passes a response through the limit. Returns `None` if the response was dropped for lack of memory and must be
+    /// requested again.
     pub(crate) async fn admit<R: Parts>(&self, mut response: R) -> Result<Option<R>> {
         let Some(limit) = self.read_limit else { return Ok(Some(response)) };
         let bytes = response.parts().map(|part| part.len()).sum();

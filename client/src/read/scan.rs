@@ -140,7 +140,7 @@ impl Rows {
                 kvrpcpb::KeyError { locked: Some(lock), .. } => locks.push(lock),
                 error => {
                     let address = route.address.to_string();
-                    return Err(Error::Refused { address, reason: key_error::words(&error) });
+                    return Err(Error::Refused { address, reason: key_error::message(&error) });
                 }
             }
         }

@@ -95,7 +95,7 @@ impl Rest {
         let mut budget = self.client.budget("scan");
         let version = match self.version {
             Some(version) => version,
-            None => *self.version.insert(self.client.draw(&mut budget).await?),
+            None => *self.version.insert(self.client.allocate_ts(&mut budget).await?),
         };
         let page = self.client.page(from, &self.range, usize::MAX, &mut self.size, version, &mut budget).await?;
         self.next = page.next;

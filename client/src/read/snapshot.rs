@@ -1,5 +1,5 @@
-//! The whole keyspace as of one moment, to read from as often as one likes.
-//! It is a timestamp and nothing else: to keep and to drop it costs nothing.
+//! A snapshot of the whole keyspace, which can be read any number of times.
+//! A snapshot is only a timestamp, so keeping or dropping it costs nothing.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -46,7 +46,7 @@ impl Client {
             let reason = tag(ErrorCode::TimestampInFuture, format_args!("{text}; specify a time in the past"));
             return Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason });
         }
-        // All that was committed within that millisecond is in it.
+        // The snapshot includes all commits within that millisecond.
         let version = Timestamp::compose(wanted_ms, Timestamp::LOGICAL_MAX).min(now);
         Ok(self.snapshot_of(version))
     }

@@ -1,5 +1,5 @@
-//! A directory that asks the stores themselves for their regions (`nokvpb.Admin/RegionAt`), so that it knows of splits,
-//! merges and moves that its topology does not. For servers without that call the topology alone counts.
+//! A region directory that queries the stores (`nokvpb.Admin/RegionAt`), and so learns of splits, merges and moves that
+//! are not in its topology. If the servers do not support that call, only the topology is used.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::directory::{DirectoryError, Located, RegionDirectory};
 use super::topology::Topology;
 use crate::rpc::Rpc;
 
-/// Timeout for the response of one store: the others mostly know as well.
+/// The timeout for one store's response. It is short because the other stores usually know the region too.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Directory over the stores of a topology, which are asked for their regions.
+/// A region directory that queries the stores of a topology for their regions.
 pub struct AskingDirectory {
     rpc: Arc<dyn Rpc>,
     topology: Topology,
@@ -28,7 +28,7 @@ impl AskingDirectory {
         AskingDirectory { rpc, topology, cluster_id: 0 }
     }
 
-    /// Ignores stores of other clusters; 0 = none are ignored.
+    /// Ignores stores of other clusters, unless `cluster_id` is 0.
     #[doc(hidden)]
     pub fn in_cluster(self, cluster_id: u64) -> Self {
         AskingDirectory { cluster_id, ..self }
@@ -51,9 +51,9 @@ impl RegionDirectory for AskingDirectory {
     }
 }
 
-/// Region of `key` (encoded as region bounds are) by the stores at `addresses`: the leader's response at once, else the
-/// newest of all. `None` if none of them can be asked; `Some(None)` if none of those that can holds the key.
-/// Stores of other clusters do not count, unless `cluster_id` is 0.
+/// Queries the stores at `addresses` for the region of the encoded `key`. Returns the leader's response as soon as it
+/// arrives, and otherwise the response with the latest epoch. Returns `None` if no store responds, and `Some(None)` if
+/// no responding store has the key. Stores of other clusters are ignored, unless `cluster_id` is 0.
 pub(crate) async fn ask<'a>(
     rpc: &dyn Rpc,
     cluster_id: u64,

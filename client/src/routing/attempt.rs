@@ -1,5 +1,5 @@
-//! One request to the region that holds a key: route, send, and learn from errors. Every error that a better route or a
-//! pause can solve is handled here, under the operation's budget.
+//! Sends one request to a region and updates the routing state from the result. Errors that a new route or a backoff
+//! can fix are handled here, within the operation's budget. Timestamp allocation is retried here too.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -23,22 +23,23 @@ use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::rpc::RpcError;
 
-/// Time for which wrong routes are taken for the effect of a split, a merge or a move.
+/// How long routing errors are attributed to a split, a merge or a move before the client suspects a new history.
 const MISROUTED_MAX: Duration = Duration::from_millis(250);
 
 /// Why a request has no response.
 enum NoResponse {
     Failed(RpcError),
-    /// It was given up, since this peer was elected meanwhile.
+    /// The client abandoned the request because this other peer was elected leader.
     Replaced(Peer),
 }
 
 impl Client {
-    /// Sends `call` once. `None`: there is no response, the pause is over, find the route anew.
+    /// Sends `call` once. Returns `None`, after a backoff, if the caller should locate the region again and retry.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] or [`Error::InvalidInput`] if the store refuses for
-    /// good; [`Error::Undetermined`] if the call is not repeatable. The budget knows if any try may have been executed.
+    /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] or [`Error::InvalidInput`] if the store rejects the
+    /// request permanently; [`Error::Undetermined`] if a call that is not repeatable may have been executed. `budget`
+    /// records whether any attempt may have been executed.
     pub(crate) async fn attempt<C: Call>(
         &self,
         route: &Route,
@@ -81,7 +82,7 @@ impl Client {
             Err(NoResponse::Failed(error)) => {
                 if matches!(error, RpcError::Timeout(_)) {
                     if timeout < full_timeout {
-                        // It is the operation's deadline that cut it short: that says nothing about the store.
+                        // The operation's deadline shortened the timeout, so the store is not marked as failed.
                         budget.note_may_have_run();
                         return Err(budget.expired());
                     }
@@ -89,7 +90,7 @@ impl Client {
                 }
                 let text = format!("store {} at {}: {error}", route.peer.store_id, route.address);
                 match error {
-                    RpcError::Unreachable(_) | RpcError::Disconnected(_) => budget.note_unreached(text),
+                    RpcError::Unreachable(_) | RpcError::Disconnected(_) => budget.note_unreachable(text),
                     _ => budget.note(text),
                 }
                 self.rpc_failed(route, error)
@@ -108,7 +109,8 @@ impl Client {
         }
     }
 
-    /// Learns from a request without a response. Another program at the store's address fails it in its own way.
+    /// Handles a request that received no response. Some errors suggest that another program is listening at the
+    /// store's address, so the client reconnects.
     pub(crate) fn rpc_failed(&self, route: &Route, error: RpcError) -> Verdict {
         if route.cluster_id != 0 && matches!(error, RpcError::Unimplemented(_) | RpcError::Other(_)) {
             self.inner.rpc.reconnect(&route.address);
@@ -116,7 +118,7 @@ impl Client {
         self.inner.router.rpc_failed(route, error)
     }
 
-    /// Learns from the region error of a request or a subscription that has been tried for so long.
+    /// Handles the region error of a request or a subscription that has been retried for `tried_for`.
     pub(crate) fn region_failed(&self, route: &Route, error: errorpb::Error, tried_for: Duration) -> Verdict {
         if error.store_not_match.is_some() && !failpoint::is_on(KEEP_WRONG_CONNECTION) {
             self.inner.rpc.reconnect(&route.address);
@@ -129,7 +131,8 @@ impl Client {
         self.inner.router.region_failed(route, error)
     }
 
-    /// The same for a write that is not repeatable. It is a single proposal, so only two errors leave its outcome open.
+    /// As [`Client::region_failed`], for a write that is not repeatable. Such a write is a single Raft proposal, so
+    /// only `StaleCommand` and `UndeterminedResult` leave its outcome unknown.
     fn write_failed(&self, route: &Route, error: errorpb::Error, tried_for: Duration) -> Verdict {
         let may_have_run = error.stale_command.is_some() || error.undetermined_result.is_some();
         match self.region_failed(route, error, tried_for) {
@@ -138,13 +141,14 @@ impl Client {
         }
     }
 
-    /// Looks for a new history: old disks bring older epochs back, which the cache rejects. One task asks for all
-    /// requests, because a feed has a subscription for each region, and its consumer may stop polling them.
+    /// Checks whether the cluster has a new history, and clears the region cache if so. A restart from old disks brings
+    /// back older epochs, which the cache would reject. One task does the check for all requests, because a change feed
+    /// has a subscription for each region, and its consumer may stop polling them.
     fn forget_lost_regions(&self) {
         let Ok(turn) = self.inner.router.history_lookup.clone().try_lock_owned() else { return };
         let client = self.with_deadline(self.inner.options.request_timeout);
         tokio::spawn(async move {
-            // A timestamp would tell the history too, but an incomplete standby has none.
+            // A timestamp would also carry the history, but an incomplete standby cannot allocate timestamps.
             if let Ok(lineage) = client.lineage().await {
                 client.inner.router.forget_before(&lineage);
             }
@@ -153,18 +157,20 @@ impl Client {
         });
     }
 
-    /// Finds out who is behind after a store has refused `history`. A timestamp moves this client's pin, or ends it.
+    /// Determines whether the client or the store is out of date after the store has rejected `history`. Allocating a
+    /// timestamp moves the client's history pin forward, or fails if the pinned history has ended.
     async fn history_refused(&self, route: &Route, history: u64, budget: &mut Budget) -> Result<Verdict> {
-        self.draw(budget).await?;
+        self.allocate_ts(budget).await?;
         if self.inner.oracle.history() != history {
             return Ok(Verdict::Again { wait: Wait::Moved, at_least: Duration::ZERO, may_have_run: false });
         }
-        // The store is cut off from placement, so another one may lead by now.
+        // The store is out of date and probably cannot reach placement, so another peer may be the leader by now.
         let not_leader = Some(Default::default());
         Ok(self.inner.router.region_failed(route, errorpb::Error { not_leader, ..Default::default() }))
     }
 
-    /// Waits for the response to a request that was `sent` by `route`: for `timeout`, or until another peer leads.
+    /// Waits for the response to a request sent over `route`, until `timeout` passes or another peer becomes the
+    /// leader.
     async fn response<T>(
         &self,
         route: &Route,
@@ -180,7 +186,7 @@ impl Client {
             Err(_) if first_wait == timeout => return Err(timed_out),
             Err(_) => {}
         }
-        // In a box, so that requests that are not late pay nothing for it.
+        // The future is boxed so that it does not enlarge requests that complete in time.
         match tokio::time::timeout_at(deadline, select(sent, Box::pin(self.new_leader(route)))).await {
             Ok(Either::Left((response, _))) => response.map_err(NoResponse::Failed),
             Ok(Either::Right((leader, _))) => Err(NoResponse::Replaced(leader)),
@@ -188,7 +194,7 @@ impl Client {
         }
     }
 
-    /// Sends `call` to the region that holds `key` (encoded as bounds are) until it is answered.
+    /// Sends `call` to the region that contains the encoded `key`, and retries until there is a response.
     ///
     /// # Errors
     /// As [`Client::attempt`].
@@ -206,7 +212,8 @@ impl Client {
         }
     }
 
-    /// As [`Client::call`], for a read: from one of the replicas first, if it may be, else and then from the leader.
+    /// As [`Client::call`], for a read. If `from` allows it, the first attempt goes to any replica. Retries go to the
+    /// leader.
     ///
     /// # Errors
     /// As [`Client::attempt`].
@@ -226,33 +233,40 @@ impl Client {
         self.call(key, call, budget).await
     }
 
-    /// Draws one timestamp, larger than all that anyone got before the call, and not below this client's own commits.
+    /// Allocates a timestamp that is greater than all timestamps allocated before the call, and not below this client's
+    /// own commits.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline, [`Error::Protocol`] if the oracle is broken.
-    pub(crate) async fn draw(&self, budget: &mut Budget) -> Result<Timestamp> {
-        self.draw_some(1, budget).await
+    pub(crate) async fn allocate_ts(&self, budget: &mut Budget) -> Result<Timestamp> {
+        self.allocate_ts_batch(1, budget).await
     }
 
-    /// Draws `count` timestamps that follow one another, and returns the first.
+    /// Allocates `count` consecutive timestamps and returns the first.
     ///
     /// # Errors
-    /// As [`Client::draw`].
-    pub(crate) async fn draw_some(&self, count: u32, budget: &mut Budget) -> Result<Timestamp> {
+    /// As [`Client::allocate_ts`].
+    pub(crate) async fn allocate_ts_batch(&self, count: u32, budget: &mut Budget) -> Result<Timestamp> {
         let newest = &self.inner.newest_commit;
         let (bound, first) = (newest.get(), self.ask_oracle(count, budget).await?);
         if first >= bound {
             return Ok(first);
         }
         newest.forget_if_lost(self.inner.oracle.history(), first);
-        self.draw_from(bound.min(newest.get()), count, budget).await
+        self.allocate_ts_from(bound.min(newest.get()), count, budget).await
     }
 
-    /// The same, not below `bound`, which a store chose: if the oracle's clock has not come so far, it is waited for.
+    /// Allocates `count` consecutive timestamps at or above `bound`, which a store has chosen, and returns the first.
+    /// Waits if the oracle's clock has not reached `bound` yet.
     ///
     /// # Errors
-    /// As [`Client::draw`].
-    pub(crate) async fn draw_from(&self, bound: Timestamp, count: u32, budget: &mut Budget) -> Result<Timestamp> {
+    /// As [`Client::allocate_ts`].
+    pub(crate) async fn allocate_ts_from(
+        &self,
+        bound: Timestamp,
+        count: u32,
+        budget: &mut Budget,
+    ) -> Result<Timestamp> {
         loop {
             let first = self.ask_oracle(count, budget).await?;
             if first >= bound || failpoint::is_on(SERVE_FUTURE_READS) {
@@ -278,8 +292,8 @@ impl Client {
                     continue;
                 }
                 Ok(Err(error @ OracleError::Protocol(_))) => return Err(Error::Protocol(error.to_string())),
-                Ok(Err(error)) => budget.note_unreached(error.to_string()),
-                Err(_) => budget.note_unreached(match self.inner.oracle.last_failure() {
+                Ok(Err(error)) => budget.note_unreachable(error.to_string()),
+                Err(_) => budget.note_unreachable(match self.inner.oracle.last_failure() {
                     Some(cause) => cause.to_string(),
                     None => format!("timestamp oracle: no response within {} ms", timeout.as_millis()),
                 }),
@@ -295,7 +309,7 @@ mod tests {
     use crate::Options;
 
     #[tokio::test(start_paused = true)]
-    async fn wrong_routes_share_a_lookup_of_the_history_which_ends_by_itself() {
+    async fn routing_errors_share_one_history_lookup() {
         let client = Client::connect_to_cluster(Vec::<String>::new(), Options::default());
         let (region, peer, address) = Default::default();
         let route = Route { region, peer, address, cluster_id: 0, read_from: ReadFrom::Leader };

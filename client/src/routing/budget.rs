@@ -1,5 +1,5 @@
-//! Limits of one operation: its deadline, its pauses by their reason, and the last error. Every retry in this crate
-//! goes through [`Budget::back_off`], so nothing retries for ever.
+//! The retry budget of one operation: its deadline, its backoff state for each kind of failure, and its last error.
+//! Requests are retried through [`Budget::back_off`], so the retries always stop at the deadline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,27 +17,27 @@ use crate::error::{Error, InvalidInput, Result};
 use crate::refusal::{THIS_CLIENT, rejected_credentials};
 use crate::stats::Counters;
 
-/// Reason for a pause; each has its own backoff.
+/// The reason for a backoff. Each reason has its own delays and its own attempt counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// The region moved and the client knows its new place: the first try goes at once.
+    /// The region has moved and its new location is known. The first retry is immediate.
     Moved,
-    /// The region has no leader, or it is unknown.
+    /// The region has no leader, or the leader is unknown.
     Leader,
-    /// A store cannot be reached or did not answer.
+    /// A store is unreachable or did not respond.
     Network,
     /// A store is busy.
     Busy,
-    /// A lock is in the way and its owner is alive.
+    /// An active transaction's lock blocks the request.
     Lock,
-    /// Another transaction was first, and this one is about to begin again.
+    /// The transaction was aborted by a conflict and is about to be retried.
     Conflict,
-    /// The timestamp oracle or the region directory does not answer.
+    /// The timestamp oracle or the region directory did not respond.
     Oracle,
 }
 
 impl Wait {
-    /// The first pause and the longest, in milliseconds.
+    /// The initial and the maximum backoff, in milliseconds.
     fn pace(self) -> (u64, u64) {
         match self {
             Wait::Moved => (2, 100),
@@ -52,13 +52,14 @@ impl Wait {
 
 const WAITS: usize = Wait::Oracle as usize + 1;
 
-/// What all operations of a client share.
+/// The state that all operations of a client share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     /// The source of jitter.
     random: Mutex<StdRng>,
     pub(crate) counters: Counters,
-    /// Fault of the client's addresses: no operation can succeed, so none is begun.
+    /// An error in the client's configuration, such as an invalid address. If it is set, every operation fails
+    /// immediately.
     fault: Option<InvalidInput>,
 }
 
@@ -68,13 +69,14 @@ impl Shared {
         Arc::new(Shared { random, counters: Counters::default(), fault })
     }
 
-    /// Between half of `full` and all of it.
+    /// Returns a random duration between half of `full` and `full`.
     fn jitter(&self, full: Duration) -> Duration {
         full.mul_f64(self.random.lock().random_range(0.5..=1.0))
     }
 }
 
-/// Deadline and state of one operation, or of one of its batches: a clone is independent from there.
+/// The deadline and retry state of one operation, or of one of its batches. A clone has the same deadline but counts
+/// its retries separately.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     operation: &'static str,
@@ -117,8 +119,8 @@ impl Budget {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Timeout of the next request: twice as long after each timeout. Only the deadline limits it, or a large response
-    /// would never cross a slow link.
+    /// Returns the timeout of the next request, which doubles after each timeout. Only the deadline caps it, because a
+    /// fixed cap could prevent a large response from ever arriving over a slow network.
     pub(crate) fn request_timeout(&self, first: Duration) -> Duration {
         first.saturating_mul(1 << self.timeouts.min(16)).min(self.remaining())
     }
@@ -134,8 +136,9 @@ impl Budget {
         self.rejection = None;
     }
 
-    /// Records a failure to reach a store, placement or the oracle. Its text must not contain a key.
-    pub(crate) fn note_unreached(&mut self, failure: impl Into<String>) {
+    /// Records a failure to reach a store, placement or the oracle. The text is searched for authentication errors, so
+    /// it must not contain a user key.
+    pub(crate) fn note_unreachable(&mut self, failure: impl Into<String>) {
         let failure = failure.into();
         self.rejection = rejected_credentials(&failure);
         self.last = Some(self.rejection.as_deref().map_or(failure, |reason| plain(reason).into_owned()));
@@ -151,26 +154,27 @@ impl Budget {
         self.may_have_run
     }
 
-    /// Forgets earlier unknown outcomes: a later response has decided them.
-    pub(crate) fn now_known(&mut self) {
+    /// Records that a later response has proved that no earlier attempt took effect.
+    pub(crate) fn clear_may_have_run(&mut self) {
         self.may_have_run = false;
     }
 
-    /// Time since this operation first met the locks of the transaction `owner`.
+    /// Returns the time since this operation first encountered a lock of the transaction `owner`.
     pub(crate) fn since_first_seen(&mut self, owner: Timestamp) -> Duration {
         self.first_seen.entry(owner).or_insert_with(Instant::now).elapsed()
     }
 
-    /// Pauses before the next try: jittered, longer each time, at least `at_least`, never beyond the deadline.
+    /// Sleeps before the next attempt, with exponential backoff and jitter. The delay is at least `at_least`, but never
+    /// extends past the deadline.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] once the deadline is reached; [`Error::Refused`] at once if the last error shows that
-    /// nobody serves this client.
+    /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] immediately if the last error shows that the cluster
+    /// rejects this client's credentials.
     pub(crate) async fn back_off(&mut self, wait: Wait, at_least: Duration) -> Result<()> {
         self.pause(wait, at_least, Duration::MAX).await
     }
 
-    /// As [`Budget::back_off`], but not longer than `at_most` (and a millisecond, so that time goes on).
+    /// As [`Budget::back_off`], but sleeps no longer than `at_most`. The cap is at least 1 ms, to avoid a busy loop.
     pub(crate) async fn back_off_up_to(&mut self, wait: Wait, at_most: Duration) -> Result<()> {
         self.pause(wait, Duration::ZERO, at_most.max(Duration::from_millis(1))).await
     }
@@ -192,7 +196,7 @@ impl Budget {
         let pause = pause.min(at_most).min(self.remaining());
         match wait {
             Wait::Lock => self.shared.counters.waited_for_lock(pause),
-            // Counted where it was aborted.
+            // The conflict was already counted when the transaction was aborted.
             Wait::Conflict => {}
             _ => self.shared.counters.retried(),
         }
@@ -204,7 +208,7 @@ impl Budget {
     }
 
     /// # Errors
-    /// [`Error::Unavailable`] once the deadline is reached; [`Error::InvalidInput`] if there is no address to ask.
+    /// [`Error::Unavailable`] at the deadline; [`Error::InvalidInput`] if the client's configuration is invalid.
     pub(crate) fn check(&self) -> Result<()> {
         if let Some(fault) = &self.shared.fault {
             return Err(fault.clone().into());
@@ -217,7 +221,7 @@ impl Budget {
         Error::Unavailable { operation: self.operation, waited: self.elapsed(), last: self.last() }
     }
 
-    /// The error of a write outside of transactions that may have been executed.
+    /// Returns the error for a raw write that may have been executed.
     pub(crate) fn undetermined(&self) -> Error {
         Error::Undetermined { operation: self.operation, start_ts: None, last: self.last() }
     }
@@ -233,7 +237,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_grow_within_bounds_and_end_at_the_deadline() {
+    async fn backoff_is_bounded_and_stops_at_the_deadline() {
         let mut budget = Budget::new("test", Duration::from_secs(2), &Shared::new(7, None));
         let began = Instant::now();
         let mut pauses = 0;
@@ -255,19 +259,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_rejected_credentials_end_the_retries_and_no_key_does() {
+    async fn authentication_errors_stop_retries_but_keys_with_the_same_text_do_not() {
         let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
         for key in ["this node has to know who asks", "[unauthenticated] x", "received fatal alert: AccessDenied"] {
             budget.note(format!("key {key} is locked by transaction 5"));
             budget.back_off(Wait::Lock, Duration::ZERO).await.unwrap();
         }
-        budget.note_unreached("placement: [unauthenticated] blah");
+        budget.note_unreachable("placement: [unauthenticated] blah");
         let error = budget.back_off(Wait::Oracle, Duration::ZERO).await.unwrap_err();
         assert_eq!(error.to_string(), "authentication failed: placement: blah");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_moved_region_is_asked_at_once_the_first_time_only() {
+    async fn only_the_first_retry_of_a_moved_region_is_immediate() {
         let mut budget = Budget::new("test", Duration::from_secs(2), &Shared::new(7, None));
         let began = Instant::now();
         budget.back_off(Wait::Moved, Duration::ZERO).await.unwrap();

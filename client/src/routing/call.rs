@@ -1,5 +1,5 @@
-//! Interface between the routing and the requests, whichever of the calls they are for. One implementation for each
-//! request type, all of one shape.
+//! The interface through which the routing code sends any type of request.
+//! A macro implements it for each request type.
 
 use nokv_proto::{errorpb, kvrpcpb, nokvpb, tinykvpb};
 use prost::Message;
@@ -8,22 +8,24 @@ use crate::rpc::{Reply, Rpc};
 
 /// A request that carries a region context, and whose response may be a region error.
 pub(crate) trait Call: Clone + Send + Sync + 'static {
-    /// Its response.
+    /// The response type.
     type Response: Send + 'static;
 
-    /// True if it reads or writes for the caller. What finishes a transaction is sent in any history.
+    /// True if the request carries the client's pinned history id. Reads and prewrites carry it. Requests that finish a
+    /// transaction do not, because they must succeed in any history.
     const NAMES_HISTORY: bool;
 
-    /// False if a second execution could undo another write. It is then not sent again after an unknown outcome.
+    /// False if a second execution could overwrite another write. Such a request is not retried after an unknown
+    /// outcome.
     const IS_REPEATABLE: bool;
 
-    /// Sets region, epoch and peer. The context's lists of locks, its task id and its source stay.
+    /// Replaces the request's context, but keeps its lists of locks, its task id and its request source.
     fn with_context(self, context: kvrpcpb::Context) -> Self;
 
-    /// Its size on the wire.
+    /// The encoded size of the request.
     fn bytes(&self) -> usize;
 
-    /// Sends it.
+    /// Sends the request.
     fn send<'a>(self, rpc: &'a dyn Rpc, address: &'a str) -> Reply<'a, Self::Response>;
 
     /// Takes the region error out of a response.

@@ -1,5 +1,5 @@
-//! Interface to the source of regions: a topology, the stores, or placement. The client asks it only for regions that
-//! are not in its cache, and learns the rest from region errors.
+//! The interface to the source of region locations: a topology, the stores, or placement. The client queries the
+//! directory only on a cache miss, and otherwise updates its cache from region errors.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ use crate::placement::link::PlacementLink;
 pub struct Located {
     /// The region; its bounds are memcomparable-encoded.
     pub region: metapb::Region,
-    /// The leader, as a hint: the client finds out if it is wrong.
+    /// The leader. This is only a hint, which the client corrects if it is wrong.
     pub leader: Option<metapb::Peer>,
 }
 
-/// Source of regions and stores. It may be out of date: a store corrects the client with its next response.
+/// The source of regions and store addresses. Its results may be stale, because region errors correct them.
 pub trait RegionDirectory: Send + Sync + 'static {
-    /// The region that holds `key` (encoded as region bounds are), or `None` if none is known.
+    /// Returns the region that contains the memcomparable-encoded `key`, or `None` if no such region is known.
     fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>>;
 
     /// The address of a store, or `None` if it is not known.
     fn address(&self, store_id: u64) -> BoxFuture<'_, Result<Option<String>, DirectoryError>>;
 
-    /// Raises the cluster's safe point to `target`, as far as snapshots and services allow, and returns it; `None` if
-    /// the cluster keeps none, as one without placement.
+    /// Raises the cluster's GC safe point towards `target`, as far as snapshots and services allow, and returns the new
+    /// safe point. Returns `None` if the cluster stores no safe point, as is the case without placement.
     fn raise_safe_point(&self, _target: Timestamp) -> BoxFuture<'_, Result<Option<Timestamp>, DirectoryError>> {
         Box::pin(std::future::ready(Ok(None)))
     }

@@ -1,9 +1,9 @@
-//! A directory over bare addresses: it asks the stores for their ids and regions. NoKV's servers have a call for the
-//! regions. TinyKv has none for either, but its region errors name them.
+//! A region directory that needs only addresses: it queries the stores for their ids and regions. NoKV's servers have a
+//! call that returns regions. TinyKv has no such call, so the directory provokes region errors that contain the data.
 //!
 //! ```text
 //! a request to an impossible store   → StoreNotMatch: the address's store id
-//! region 1, 2, 3, … at an epoch of 0 → RegionNotFound, or NotLeader: ask that one, or EpochNotMatch: the region itself
+//! region 1, 2, 3, … at an epoch of 0 → RegionNotFound, NotLeader: retry at the leader, or EpochNotMatch: the region
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,15 +19,15 @@ use super::directory::{DirectoryError, Located, RegionDirectory};
 use super::region_cache::RegionCache;
 use crate::rpc::Rpc;
 
-/// Region ids per batch of requests; the key is mostly found in the first.
+/// The number of region ids probed concurrently. The first batch usually finds the key.
 const REGIONS_AT_ONCE: u64 = 32;
-/// The last region id asked for. A cluster with larger ids needs a topology or placement.
+/// The largest region id that is probed. A cluster with larger ids needs a topology or placement.
 const REGION_ID_MAX: u64 = 1_024;
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_STORE: u64 = u64::MAX;
 
-/// Directory that discovers stores and regions from the stores at some addresses. Costs some hundred small requests at
-/// its first use, and finds regions with ids up to 1,024.
+/// A region directory that discovers stores and regions from a list of addresses. Its first use costs a few hundred
+/// small requests. It finds regions with ids up to 1,024.
 pub struct DiscoveringDirectory {
     rpc: Arc<dyn Rpc>,
     addresses: Vec<String>,
@@ -59,7 +59,7 @@ impl DiscoveringDirectory {
         answer.ok()?.ok()?.region_error.map(|error| *error)
     }
 
-    /// Determines the store ids of the addresses that have none yet.
+    /// Looks up the store id of each address whose id is still unknown.
     async fn learn_stores(&self, stores: &mut BTreeMap<u64, String>) {
         let known: Vec<&String> = stores.values().collect();
         let mut unknown = self.addresses.clone();
@@ -72,7 +72,7 @@ impl DiscoveringDirectory {
         }
     }
 
-    /// The region with this id as its leader describes it, with what the leader says of its neighbours.
+    /// Returns the region `region_id` and its neighbours, as the region's leader reports them.
     async fn ask_region(&self, region_id: u64, stores: &BTreeMap<u64, String>) -> Vec<Located> {
         let mut to_ask: Vec<u64> = stores.keys().rev().copied().collect();
         let mut asked = Vec::new();

@@ -1,6 +1,6 @@
-//! Failover from a leader that hangs. A frozen process or a dead machine closes no connection, so a request to it would
-//! wait for its whole timeout. While a response is late, the region's other peers are asked whether one of them has
-//! been elected; only then is the request given up. A leader that is merely slow keeps its full timeout.
+//! Failover from a leader that hangs. A frozen process or a dead machine does not close its connections, so a request
+//! would wait for its whole timeout. While a response is late, the client polls the region's other peers, and abandons
+//! the request only if one of them has been elected. A leader that is merely slow gets the full timeout.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -17,16 +17,17 @@ use super::router::Route;
 use crate::client::Client;
 use crate::rpc::RpcError;
 
-/// Time without a response after which others are asked for a new leader.
+/// How long the client waits for a response before it polls the other peers for a new leader.
 pub(crate) const LATE: Duration = Duration::from_millis(200);
-/// The pause between two questions to one node.
+/// The interval at which each node is polled.
 pub(crate) const ASK_EVERY: Duration = Duration::from_millis(100);
-/// The pause after the store that is late has shown that it runs: it is busy, or the request waits for a lock.
+/// The delay before polling resumes after the slow store has responded to a poll. That store is alive but busy, or the
+/// request is waiting for a lock.
 const ALIVE_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum number of regions that are watched at a time; requests to further ones wait for their timeout.
+/// The maximum number of regions watched concurrently. Requests to other regions wait for their full timeout.
 const WATCHES_MAX: usize = 64;
 
-/// The new leader, once it is found. The request that holds the lock asks for all that wait.
+/// The new leader, once it is found. The request that holds the mutex polls on behalf of all waiting requests.
 type Watch = tokio::sync::Mutex<Option<Peer>>;
 
 /// The watches that requests wait on, by region and store.
@@ -47,18 +48,18 @@ impl LeaderWatches {
     }
 }
 
-/// Result of asking one peer.
+/// The result of polling one peer.
 enum Found {
-    /// It leads, and is not the one that is late.
+    /// Another peer has become the leader.
     Leader(Peer),
-    /// It is the one that is late, and it responds.
+    /// The slow peer responded to the poll.
     Alive,
-    /// It cannot be asked.
+    /// The peer cannot be polled.
     Nothing,
 }
 
 impl Client {
-    /// Completes when another peer than that of `route` reports that it leads the region, which may be never.
+    /// Completes when a peer other than that of `route` reports that it leads the region. It may never complete.
     pub(crate) async fn new_leader(&self, route: &Route) -> Peer {
         let Some(watch) = self.inner.router.watches.join(route) else { return pending().await };
         let mut found = watch.lock().await;

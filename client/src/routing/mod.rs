@@ -1,5 +1,5 @@
-//! Routing: finds the leader of a key's region, sends a request, learns from region errors and retries within the
-//! operation's deadline.
+//! Routing: finds the leader of a key's region, sends a request, updates the region cache from region errors, and
+//! retries until the operation's deadline.
 //!
 //! | file | what |
 //! | --- | --- |

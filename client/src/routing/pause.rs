@@ -1,12 +1,12 @@
-//! A time without something that a store has just refused.
-//! Stores are upgraded one by one, so it is tried again later.
+//! A timer that disables an optional feature after a store has rejected it.
+//! The feature is tried again later, because the store may have been upgraded by then.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// A pause that can begin at any time, and begin again.
+/// A timer of fixed length that can be restarted at any time.
 #[derive(Debug)]
 pub(crate) struct Pause {
     length: Duration,

@@ -1,5 +1,5 @@
-//! The region cache, by start key, with the supposed leader of each. Of two regions that overlap the newer epoch stays;
-//! the older one's other keys become unknown again.
+//! The region cache: regions by start key, each with its presumed leader. If two regions overlap, the region with the
+//! newer epoch is kept and the other is evicted entirely.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
@@ -10,11 +10,11 @@ use nokv_proto::metapb;
 
 use super::directory::Located;
 
-/// Maximum number of cached regions; beyond it the cache starts anew (a lookup costs one request, a region about 300
-/// bytes).
+/// The maximum number of cached regions. A full cache is cleared. An entry takes about 300 bytes, and reloading it
+/// costs one request.
 const REGIONS_MAX: usize = 200_000;
 
-/// One region, and the peers to ask for it.
+/// A cached region and the state that selects which peer to try next.
 #[derive(Clone, Debug)]
 pub(crate) struct CachedRegion {
     pub(crate) region: Arc<metapb::Region>,
@@ -22,23 +22,23 @@ pub(crate) struct CachedRegion {
     leader: Option<usize>,
     /// The peer to try next while no leader is known.
     next: usize,
-    /// Peers in a row that did not answer, or did not know the region.
-    in_vain: usize,
+    /// The number of consecutive attempts in which a peer did not respond or did not have the region.
+    consecutive_failures: usize,
 }
 
 impl CachedRegion {
     pub(crate) fn new(located: Located) -> Self {
         let leader = located.leader.and_then(|leader| position(&located.region, &leader));
-        CachedRegion { region: Arc::new(located.region), leader, next: 0, in_vain: 0 }
+        CachedRegion { region: Arc::new(located.region), leader, next: 0, consecutive_failures: 0 }
     }
 
-    /// As a directory returns it.
+    /// Returns the region and its leader in the form that a directory uses.
     pub(crate) fn located(&self) -> Located {
         let leader = self.leader.and_then(|index| self.region.peers.get(index)).copied();
         Located { region: self.region.as_ref().clone(), leader }
     }
 
-    /// The peers in the order in which to try them: the believed leader, then the others in turn.
+    /// Returns the peers in the order in which to try them: the presumed leader, then the others in round-robin order.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = &metapb::Peer> {
         let peers = &self.region.peers;
         let rest = (0..peers.len()).map(move |step| (self.next + step) % peers.len());
@@ -47,14 +47,14 @@ impl CachedRegion {
     }
 }
 
-/// Failure of a request, as it concerns the peer that was asked.
+/// The reason why a peer did not serve a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PeerFailure {
-    /// It is not the leader; perhaps it names the leader.
+    /// The peer is not the leader. The value is the leader, if the peer knows it.
     NotLeader(Option<metapb::Peer>),
-    /// It cannot be reached or did not respond.
+    /// The peer is unreachable or did not respond.
     Unreachable,
-    /// Its store does not have the region, or is another store.
+    /// The store does not have the region, or has a different store id than expected.
     Unknown,
 }
 
@@ -65,13 +65,13 @@ pub(crate) struct RegionCache {
 }
 
 impl RegionCache {
-    /// The region that holds `key`, encoded as bounds are.
+    /// Returns the region that contains the encoded `key`.
     pub(crate) fn find(&self, key: &[u8]) -> Option<&CachedRegion> {
         let (_, cached) = self.regions.range::<[u8], _>(up_to(key)).next_back()?;
         contains(&cached.region, key).then_some(cached)
     }
 
-    /// Adds a region, unless it is older than one that it overlaps. Returns true if it is in the cache now.
+    /// Adds a region, unless it overlaps a newer cached region. Returns true if the region is now in the cache.
     pub(crate) fn insert(&mut self, located: Located) -> bool {
         let region = &located.region;
         let overlapping = self.overlapping(region);
@@ -88,7 +88,7 @@ impl RegionCache {
         }
         let mut leader = located.leader;
         for start in overlapping {
-            // After a split or a change of members the leader is most likely still the same.
+            // After a split or a membership change, the leader is probably still on the same store.
             if let Some(old) = self.regions.remove(&start)
                 && leader.is_none()
             {
@@ -104,8 +104,8 @@ impl RegionCache {
         true
     }
 
-    /// Adds a directory's region of `key`, which no cached region holds. Where it is older than neighbours in the
-    /// cache, only the gap around the key is taken from it: its peers know the newer regions.
+    /// Adds the region that a directory returned for the uncached `key`. If the region is older than its cached
+    /// neighbours, it is trimmed to the gap around `key`. A request to its peers will then return the current regions.
     pub(crate) fn insert_around(&mut self, mut located: Located, key: &[u8]) -> CachedRegion {
         if !self.insert(located.clone()) {
             let before = self.regions.range::<[u8], _>(up_to(key)).next_back().map(|(_, before)| before);
@@ -121,8 +121,8 @@ impl RegionCache {
             }
             let known = self.regions.values().any(|known| known.region.id == region.id);
             if let Some(before) = before.filter(|before| known && before.region.end_key == region.start_key) {
-                // That region has said where it is now, which is not here. Its neighbour has more recent news: asked
-                // with an epoch that cannot be right, it answers with the regions around it and nothing else.
+                // The cache already has this region at another range. Route to the preceding region instead, with an
+                // invalid epoch: its `EpochNotMatch` response will list the current regions around it.
                 region.id = before.region.id;
                 region.region_epoch = Some(metapb::RegionEpoch::default());
                 region.peers = before.region.peers.clone();
@@ -133,20 +133,20 @@ impl RegionCache {
         self.find(key).cloned().unwrap_or_else(|| CachedRegion::new(located))
     }
 
-    /// Adds the regions that a store reports in place of `asked`. Unless the store is the one that is behind, `asked`
-    /// is removed, also if none of these regions lies where it was: a merged region is answered with the one that it
-    /// was merged into, which may have been split again since.
-    pub(crate) fn take_correction(&mut self, asked: &metapb::Region, current: Vec<metapb::Region>) {
-        let behind = current.iter().any(|region| region.id == asked.id && is_older(region, asked));
+    /// Applies an `EpochNotMatch` error: adds the `current` regions and evicts `requested`, unless the store's own
+    /// information is stale. The eviction is needed even if no current region overlaps `requested`, because a merged
+    /// region is reported as its merge target, which may have been split since.
+    pub(crate) fn apply_epoch_not_match(&mut self, requested: &metapb::Region, current: Vec<metapb::Region>) {
+        let behind = current.iter().any(|region| region.id == requested.id && is_older(region, requested));
         for region in current {
             self.insert(Located { region, leader: None });
         }
-        if !behind && self.entry(asked).is_some_and(|known| known.region.region_epoch == asked.region_epoch) {
-            self.forget(asked);
+        if !behind && self.entry(requested).is_some_and(|known| known.region.region_epoch == requested.region_epoch) {
+            self.forget(requested);
         }
     }
 
-    /// Forgets the region with this id that starts at `start`.
+    /// Evicts the cached region that has the id and the start key of `region`.
     pub(crate) fn forget(&mut self, region: &metapb::Region) {
         if self.entry(region).is_some() {
             self.regions.remove(&region.start_key);
@@ -157,31 +157,33 @@ impl RegionCache {
     pub(crate) fn succeeded(&mut self, region: &metapb::Region, peer: &metapb::Peer) {
         if let Some(known) = self.entry(region) {
             known.leader = position(&known.region, peer);
-            known.in_vain = 0;
+            known.consecutive_failures = 0;
         }
     }
 
-    /// Records that `peer` did not serve, and selects another one.
+    /// Records that `peer` did not serve a request, and selects the next peer to try.
     pub(crate) fn failed(&mut self, region: &metapb::Region, peer: &metapb::Peer, failure: PeerFailure) {
         let Some(known) = self.entry(region) else { return };
-        let asked = position(&known.region, peer);
+        let requested = position(&known.region, peer);
         let peers = known.region.peers.len().max(1);
-        if let Some(asked) = asked {
-            known.next = (asked + 1) % peers;
+        if let Some(requested) = requested {
+            known.next = (requested + 1) % peers;
         }
-        if known.leader == asked {
+        if known.leader == requested {
             known.leader = None;
         }
-        known.in_vain = if matches!(failure, PeerFailure::NotLeader(_)) { 0 } else { known.in_vain + 1 };
+        known.consecutive_failures =
+            if matches!(failure, PeerFailure::NotLeader(_)) { 0 } else { known.consecutive_failures + 1 };
         if let PeerFailure::NotLeader(Some(leader)) = failure {
             known.leader = position(&known.region, &leader).or_else(|| {
-                // No member by our knowledge, which is old then: that leader will return more.
+                // The leader is not in the cached peer list, so the list is stale. The leader will return the current
+                // region.
                 let region = Arc::make_mut(&mut known.region);
                 region.peers.push(leader);
                 region.peers.len().checked_sub(1)
             });
-        } else if known.in_vain >= peers {
-            // It may have moved away from all of them, whose stores are gone since: the directory knows.
+        } else if known.consecutive_failures >= peers {
+            // All peers have failed. The region may have moved to other stores, so reload it from the directory.
             self.forget(region);
         }
     }
@@ -190,7 +192,7 @@ impl RegionCache {
         self.regions.get_mut(&region.start_key).filter(|known| known.region.id == region.id)
     }
 
-    /// Start keys of the known regions that share keys with `region`.
+    /// Returns the start keys of the cached regions that overlap `region`.
     fn overlapping(&self, region: &metapb::Region) -> Vec<Bytes> {
         let mut starts = Vec::new();
         let first: &[u8] = &region.start_key;
@@ -206,14 +208,14 @@ impl RegionCache {
     }
 }
 
-/// True if `key`, encoded as bounds are, lies within the region.
+/// True if the region contains the encoded `key`.
 pub(crate) fn contains(region: &metapb::Region, key: &[u8]) -> bool {
-    // No comparison with an empty start: see `KeyRange::contains`.
+    // An empty start key is not compared with `key`. See `KeyRange::contains` for the reason.
     let (start, end) = (&region.start_key[..], &region.end_key[..]);
     (start.is_empty() || key >= start) && (end.is_empty() || key < end)
 }
 
-/// All keys up to `key`, itself included, as the bounds of a map's range.
+/// Returns the range bounds that cover all keys up to and including `key`.
 pub(crate) fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Unbounded, Included(key))
 }
@@ -226,8 +228,8 @@ fn on_store(region: &metapb::Region, store_id: u64) -> Option<metapb::Peer> {
     region.peers.iter().find(|peer| peer.store_id == store_id).cloned()
 }
 
-/// True if `region` is older than `known`, which it overlaps. The version grows with every split and merge, the
-/// membership version counts only between two descriptions of the same region.
+/// True if `region` is older than the overlapping region `known`. The epoch's `version` grows with every split and
+/// merge. Its `conf_ver` is comparable only between two descriptions of the same region.
 fn is_older(region: &metapb::Region, known: &metapb::Region) -> bool {
     let (ours, theirs) = (region.region_epoch.unwrap_or_default(), known.region_epoch.unwrap_or_default());
     ours.version < theirs.version
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_answer_fills_only_the_gap() {
+    fn stale_region_is_trimmed_to_the_uncached_range() {
         let mut cache = RegionCache::default();
         insert(&mut cache, region(5, "", "f", 3));
         insert(&mut cache, region(3, "t", "", 3));
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_replaces_both() {
+    fn merged_region_replaces_both_source_regions() {
         let mut cache = RegionCache::default();
         insert(&mut cache, region(1, "", "m", 4));
         insert(&mut cache, region(2, "m", "t", 2));
@@ -312,18 +314,18 @@ mod tests {
     /// A region was merged into another that no longer holds its keys. A client that kept the cached region would retry
     /// it forever.
     #[test]
-    fn what_a_store_has_no_more_is_forgotten_even_if_it_says_nothing_of_its_keys() {
+    fn epoch_not_match_evicts_the_region_even_without_an_overlapping_replacement() {
         let mut cache = RegionCache::default();
         let merged = region(2, "m", "t", 1);
         insert(&mut cache, merged.clone());
-        // It was merged into region 1, which has given its keys to yet another since.
-        cache.take_correction(&merged, vec![region(1, "", "m", 5)]);
+        // The region was merged into region 1, which has since been split again.
+        cache.apply_epoch_not_match(&merged, vec![region(1, "", "m", 5)]);
         assert_eq!(ids(&cache), [1]);
         let known = region(3, "t", "", 4);
         insert(&mut cache, known.clone());
-        cache.take_correction(&known, vec![region(3, "m", "", 2)]);
+        cache.apply_epoch_not_match(&known, vec![region(3, "m", "", 2)]);
         assert_eq!(ids(&cache), [1, 3], "that store is behind");
-        cache.take_correction(&known, Vec::new());
+        cache.apply_epoch_not_match(&known, Vec::new());
         assert_eq!(ids(&cache), [1]);
     }
 
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_that_no_peer_knows_is_forgotten_and_an_unknown_leader_is_asked() {
+    fn region_is_evicted_if_no_peer_has_it_and_an_unlisted_leader_is_tried() {
         let mut cache = RegionCache::default();
         let one = region(1, "", "", 1);
         insert(&mut cache, one.clone());

@@ -1,5 +1,5 @@
-//! Routing: the peer to ask for a key, and the lessons of each failure. The only state of the client that operations
-//! share, besides known transaction outcomes.
+//! The router selects the peer that receives a request for a key. It holds the region cache, the store addresses and
+//! the store health, and updates them after each failure. All operations of a client share one router.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::options::ReadFrom;
 use crate::placement::link::PlacementLink;
 use crate::rpc::RpcError;
 
-/// Regions that are looked up with one request.
+/// The maximum number of regions that one prefetch request loads.
 const PREFETCHED_REGIONS: i32 = 1_024;
 
 /// Destination of one request.
@@ -35,12 +35,12 @@ pub(crate) struct Route {
     pub(crate) address: Arc<str>,
     /// The cluster that the store at `address` must belong to; 0 without placement.
     pub(crate) cluster_id: u64,
-    /// Kind of the read: by the leader, or by a peer that may be a follower.
+    /// Whether the request must be served by the leader or may be served by a follower.
     pub(crate) read_from: ReadFrom,
 }
 
 impl Route {
-    /// The text of a region error, with the address if that is at fault.
+    /// Formats a region error. The text includes the address if the wrong store was listening there.
     pub(crate) fn describe(&self, error: &errorpb::Error) -> String {
         match error.store_not_match {
             Some(_) => format!("store {} at {}: {}", self.peer.store_id, self.address, error.message),
@@ -62,14 +62,14 @@ impl Route {
     }
 }
 
-/// Consequence of a failed request for the operation.
+/// The action that an operation takes after a failed request.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// Ask for the route anew and try again, after a pause of this kind and at least this length.
+    /// Back off for the reason `wait` and for at least `at_least`, then locate the region again and retry.
     Again {
         wait: Wait,
         at_least: Duration,
-        /// True if the store may have executed the request, or still will.
+        /// True if the store may have executed the request, or may still execute it.
         may_have_run: bool,
     },
     /// Trying again cannot help.
@@ -85,11 +85,11 @@ pub(crate) struct Router {
     placement: Option<PlacementLink>,
     /// The recovery number under which `regions` and `addresses` were filled.
     recovery_number: AtomicU64,
-    /// The history for which `regions` was last emptied, and when.
+    /// The history for which `regions` was last cleared, and the time at which it was cleared.
     emptied: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Held by the task that looks the history up for [`Router::forget_before`].
     pub(super) history_lookup: Arc<tokio::sync::Mutex<()>>,
-    /// Counter for reads from replicas in turn.
+    /// The round-robin counter for replica reads.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
 }
@@ -110,8 +110,8 @@ impl Router {
         }
     }
 
-    /// Raises the cluster's safe point to `target`, as far as snapshots and services allow, and returns it. In a
-    /// cluster that keeps none it is `target`.
+    /// Raises the cluster's GC safe point towards `target`, as far as snapshots and services allow, and returns the new
+    /// safe point. Returns `target` if the cluster stores no safe point.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if placement does not respond by the deadline.
@@ -119,21 +119,21 @@ impl Router {
         loop {
             match self.directory.raise_safe_point(target).await {
                 Ok(agreed) => return Ok(agreed.unwrap_or(target)),
-                Err(reason) => budget.note_unreached(reason.to_string()),
+                Err(reason) => budget.note_unreachable(reason.to_string()),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
     }
 
-    /// The region that holds `key` (encoded as bounds are), and the peer to ask.
+    /// Returns the route to the presumed leader of the region that contains the encoded `key`.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if by the deadline no region or no address of any of its stores is known.
+    /// [`Error::Unavailable`] if the region, or an address of one of its stores, is not found by the deadline.
     pub(crate) async fn locate(&self, key: &[u8], budget: &mut Budget) -> Result<Route> {
         self.locate_one(key, ReadFrom::Leader, budget).await
     }
 
-    /// The region that holds `key`, and one of its peers, in turn, to read from.
+    /// Returns the route to a replica of the region that contains `key`. Replicas are chosen in round-robin order.
     ///
     /// # Errors
     /// As [`Router::locate`].
@@ -141,8 +141,8 @@ impl Router {
         self.locate_one(key, from, budget).await
     }
 
-    /// The region that holds the last keys before `bound` (encoded as bounds are; empty: the last of all), and the peer
-    /// to ask.
+    /// Returns the route to the region that contains the keys just before the encoded `bound`. An empty bound selects
+    /// the last region.
     ///
     /// # Errors
     /// As [`Router::locate`].
@@ -154,18 +154,18 @@ impl Router {
             if end.is_empty() || (!bound.is_empty() && end.as_ref() >= bound) {
                 return Ok(route);
             }
-            // A region begins between the two.
+            // Another region starts between `key` and `bound`.
             key = end.to_vec();
         }
     }
 
-    /// The region that holds `key` (encoded as bounds are), if that is known without asking.
+    /// Returns the id of the cached region that contains the encoded `key`, without sending a request.
     pub(crate) fn known_region(&self, key: &[u8]) -> Option<u64> {
         self.regions.lock().find(key).map(|cached| cached.region.id)
     }
 
-    /// Caches the first regions of a range of encoded keys with one request, unless the very first is known. If that
-    /// fails, or there is no placement, [`Router::locate`] finds them one by one.
+    /// Loads the first regions of an encoded key range with one request, unless the region of `start` is already
+    /// cached. If the request fails or there is no placement, [`Router::locate`] loads the regions one by one.
     pub(crate) async fn prefetch(&self, start: &Bytes, end: &Bytes) {
         let Some(placement) = self.placement.as_ref().filter(|_| self.known_region(start).is_none()) else { return };
         let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
@@ -192,12 +192,12 @@ impl Router {
         }
     }
 
-    /// The source of regions, for a look past the cache.
+    /// The region directory, for lookups that bypass the cache.
     pub(crate) fn directory(&self) -> &dyn RegionDirectory {
         &*self.directory
     }
 
-    /// The way to placement, in a cluster that has it.
+    /// The connection to placement, if the cluster has placement.
     pub(crate) fn placement(&self) -> Option<PlacementLink> {
         self.directory.placement()
     }
@@ -217,17 +217,17 @@ impl Router {
                             Ok(None) => budget.note(format!("the address of store {} is unknown", peer.store_id)),
                             Err(reason) => {
                                 are_all_unknown = false;
-                                budget.note_unreached(reason);
+                                budget.note_unreachable(reason);
                             }
                         }
                     }
                     if are_all_unknown {
-                        // Its stores have been removed, so none of them can say where it is.
+                        // All stores of the cached region have been removed, so reload the region from the directory.
                         self.regions.lock().forget(&cached.region);
                     }
                 }
                 Ok(None) => budget.note(format!("no region found for key {}", ShownKey::new(key))),
-                Err(reason) => budget.note_unreached(reason),
+                Err(reason) => budget.note_unreachable(reason),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;
         }
@@ -241,11 +241,11 @@ impl Router {
         }
     }
 
-    /// Learns from a request without a response.
+    /// Updates the routing state after a request that received no response.
     pub(crate) fn rpc_failed(&self, route: &Route, error: RpcError) -> Verdict {
         let may_have_run = error.may_have_run();
         if route.cluster_id != 0 && matches!(error, RpcError::Unimplemented(_)) {
-            // It may be no store at all, so the next operation asks placement.
+            // The server at this address may not be a store, so make the next operation query placement.
             self.regions.lock().forget(&route.region);
             self.forget_address(route.peer.store_id);
         }
@@ -267,7 +267,7 @@ impl Router {
         Verdict::Again { wait: Wait::Network, at_least: Duration::ZERO, may_have_run }
     }
 
-    /// Learns from a request that was given up because `leader` was elected while it had no response.
+    /// Updates the routing state after a request was abandoned because `leader` had been elected.
     pub(crate) fn leader_replaced(&self, route: &Route, leader: metapb::Peer) -> Verdict {
         self.health.lock().failed(route.peer.store_id);
         self.regions.lock().failed(&route.region, &route.peer, PeerFailure::NotLeader(Some(leader)));
@@ -278,11 +278,10 @@ impl Router {
         self.placement.is_some()
     }
 
-    /// Learns from a region error.
+    /// Updates the routing state after a region error.
     ///
-    /// Only errors that a store can return before it proposes anything, or that it returns because the entry was
-    /// refused when applied, prove that the request did not and will not run. The others may follow a proposal whose
-    /// outcome the store could not wait for.
+    /// An error proves that the request has no effect only if the store returns it before proposing, or after rejecting
+    /// the entry at apply time. Any other error may follow a proposal whose outcome is unknown.
     pub(super) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
         self.health.lock().answered(route.peer.store_id);
         let mut regions = self.regions.lock();
@@ -291,10 +290,10 @@ impl Router {
         if let Some(not_leader) = error.not_leader {
             let wait = if not_leader.leader.is_some() { Wait::Moved } else { Wait::Leader };
             peer_failed(PeerFailure::NotLeader(not_leader.leader));
-            // Said of what was not handed to raft, or was refused by it; what was is answered as stale.
+            // `NotLeader` means that Raft did not accept the request. An accepted request fails with `StaleCommand`.
             again(wait, false)
         } else if let Some(epoch) = error.epoch_not_match {
-            regions.take_correction(&route.region, epoch.current_regions);
+            regions.apply_epoch_not_match(&route.region, epoch.current_regions);
             again(Wait::Moved, false)
         } else if error.key_not_in_region.is_some() {
             regions.forget(&route.region);
@@ -313,7 +312,7 @@ impl Router {
             let input = InvalidInput::WriteTooLarge { region: route.region.id, entry_bytes: large.entry_size };
             Verdict::Final { error: input.into(), may_have_run: false }
         } else if let Some(full) = error.disk_full {
-            // An administrator has to make room: waiting does not help.
+            // Retrying does not help until an administrator frees disk space.
             let error =
                 Error::Refused { address: route.address.to_string(), reason: tag(ErrorCode::DiskFull, full.reason) };
             Verdict::Final { error, may_have_run: false }
@@ -321,7 +320,7 @@ impl Router {
             let at_least = Duration::from_millis(busy.backoff_ms);
             Verdict::Again { wait: Wait::Busy, at_least, may_have_run: true }
         } else if error.proposal_in_merging_mode.is_some() {
-            // Instead of a proposal, or of an entry's effects: the region is frozen until its neighbour has it.
+            // The request had no effect. The region accepts no writes until the merge is complete.
             again(Wait::Busy, false)
         } else if error.stale_command.is_some() {
             again(Wait::Moved, true)
@@ -330,8 +329,8 @@ impl Router {
         }
     }
 
-    /// Empties the region cache, once for each history. After a recovery it does so up to once a second, because
-    /// placement returns regions that stores have lost until those have reported.
+    /// Clears the region cache once for each new history. After a recovery, the cache is cleared up to once a second,
+    /// because placement returns lost regions until the stores have sent their heartbeats.
     pub(crate) fn forget_before(&self, lineage: &Lineage) {
         let is_recovered = lineage.last_change().is_some_and(|it| it.cause() == Cause::Recovery);
         let mut emptied = self.emptied.lock();
@@ -342,8 +341,8 @@ impl Router {
         }
     }
 
-    /// Empties the caches if the recovery number has risen above `since`: lost stores that still run would go on
-    /// serving their old regions. Returns the number.
+    /// Clears the caches if the recovery number is above `since`, and returns the current number. Otherwise stores that
+    /// were declared lost but are still running would continue to serve their old regions to this client.
     fn forget_if_recovered(&self, since: u64) -> u64 {
         let number = self.placement.as_ref().map_or(0, PlacementLink::recovery_number);
         if number > since {
@@ -354,7 +353,7 @@ impl Router {
         number
     }
 
-    /// The region from the cache, else from the directory.
+    /// Returns the region of `key` from the cache or, on a miss, from the directory.
     async fn region(&self, key: &[u8]) -> std::result::Result<Option<CachedRegion>, String> {
         let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
         if let Some(cached) = self.regions.lock().find(key) {
@@ -366,7 +365,7 @@ impl Router {
         Ok(cached)
     }
 
-    /// The peers to try: those on stores that respond, then the others.
+    /// Returns the peers in the order in which to try them. Peers on stores that failed recently come last.
     fn in_order(&self, cached: &CachedRegion, in_turn: bool) -> Vec<metapb::Peer> {
         let mut peers: Vec<_> = cached.candidates().copied().collect();
         if in_turn {
@@ -379,7 +378,7 @@ impl Router {
         fine.into_iter().chain(suspect).collect()
     }
 
-    /// Has the address of a store looked up again: it may have moved.
+    /// Evicts a store's cached address, because the store may have moved.
     pub(crate) fn forget_address(&self, store_id: u64) {
         self.addresses.lock().remove(&store_id);
     }
@@ -399,7 +398,7 @@ impl Router {
     }
 }
 
-/// A key before `bound`, with hardly any between them; the empty bound lies behind all keys.
+/// Returns a key just below `bound`. An empty bound stands for the end of the keyspace.
 fn shortly_before(bound: &[u8]) -> Vec<u8> {
     const NEARLY: [u8; 16] = [u8::MAX; 16];
     let Some((last, before)) = bound.split_last() else { return NEARLY.to_vec() };
@@ -417,7 +416,7 @@ mod tests {
     use crate::DirectoryError;
     use crate::routing::budget::Shared;
 
-    /// Its region is on store 1 at the first request, and on store 2 afterwards. Store 1 has been removed.
+    /// A directory that returns a region on the removed store 1 at first, and on store 2 afterwards.
     #[derive(Default)]
     struct Recovered(AtomicUsize);
 
@@ -441,7 +440,7 @@ mod tests {
         assert_eq!(&*route.address, "two:1");
     }
 
-    /// Its addresses change with the first recovery, and its region moves with the second.
+    /// A directory whose addresses change with each recovery, and whose region moves with the second recovery.
     struct Moving(PlacementLink);
 
     impl RegionDirectory for Moving {

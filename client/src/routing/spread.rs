@@ -1,5 +1,5 @@
-//! One operation on many keys: split into batches by region and size, sent side by side, and split anew wherever the
-//! regions have changed.
+//! Runs one operation on many keys. The keys are split into batches by region and size, and the batches are sent
+//! concurrently. A batch that must be retried is split again, because the regions may have changed.
 
 use std::future::Future;
 
@@ -11,11 +11,11 @@ use super::router::Route;
 use crate::client::Client;
 use crate::error::Result;
 
-/// An item with a key, which decides its region.
+/// An item that is routed to a region by its key.
 pub(crate) trait Located {
-    /// The key as region bounds are encoded.
+    /// The memcomparable-encoded key.
     fn encoded(&self) -> &[u8];
-    /// Size that it adds to a request.
+    /// The number of bytes that the item adds to a request.
     fn bytes(&self) -> usize;
 }
 
@@ -32,21 +32,21 @@ pub(crate) struct Batch<T> {
 pub(crate) enum Step<T> {
     /// The store has responded.
     Done,
-    /// To be routed and sent again.
+    /// The items must be routed and sent again.
     Again(Vec<T>, Budget),
 }
 
-/// Consequence of a batch's error for the others.
+/// What happens to the other batches when one batch fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnError {
-    /// They are given up; requests in flight may still be executed.
+    /// The other batches are cancelled. Requests in flight may still be executed.
     Stop,
-    /// They go on; the first error is returned at the end.
+    /// The other batches continue, and the first error is returned at the end.
     GoOn,
 }
 
 impl Client {
-    /// Runs `send` on every batch of `items`, several at once, until each is done.
+    /// Splits `items` into batches and runs `send` on them concurrently, until every batch is done.
     ///
     /// # Errors
     /// The first error of any batch.
@@ -59,20 +59,20 @@ impl Client {
         let mut waiting = Vec::new();
         let mut outcome = Ok(());
         self.batch(items, budget, &mut waiting).await?;
-        // A single batch needs no set of futures, which would allocate three times and wake the task once more.
+        // A single batch bypasses `FuturesUnordered`, which would cost three allocations and an extra wake-up.
         while waiting.len() == 1
             && let Some(batch) = waiting.pop()
         {
             let Step::Again(items, budget) = Box::pin(send(batch)).await? else { return Ok(()) };
             self.batch(items, &budget, &mut waiting).await?;
         }
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
-            while under_way.len() < self.inner.options.concurrency.max(1) {
+            while in_flight.len() < self.inner.options.concurrency.max(1) {
                 let Some(batch) = waiting.pop() else { break };
-                under_way.push(send(batch));
+                in_flight.push(send(batch));
             }
-            let Some(step) = under_way.next().await else { return outcome };
+            let Some(step) = in_flight.next().await else { return outcome };
             let batched = match step {
                 Ok(Step::Done) => Ok(()),
                 Ok(Step::Again(items, budget)) => self.batch(items, &budget, &mut waiting).await,
@@ -87,8 +87,8 @@ impl Client {
         }
     }
 
-    /// Splits `items` into batches that each fit one region and one request. The last in order comes first, to be
-    /// popped.
+    /// Splits `items` into batches that each fit one region and one request. The batches are appended in reverse key
+    /// order, so that `pop` returns them in key order.
     async fn batch<T: Located>(&self, mut items: Vec<T>, budget: &Budget, batches: &mut Vec<Batch<T>>) -> Result<()> {
         let options = &self.inner.options;
         items.sort_by(|a, b| a.encoded().cmp(b.encoded()));

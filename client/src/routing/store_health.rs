@@ -1,5 +1,5 @@
-//! Stores that did not respond lately, so that other peers are asked first. A mark expires by itself: a store that is
-//! back needs no message.
+//! Tracks the stores that failed to respond recently, so that other peers are tried first.
+//! A failure mark expires automatically, so a store that has recovered is used again without any notification.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,23 +15,23 @@ struct Mark {
     failures: u32,
 }
 
-/// Stores that failed, with the end of the time in which they are avoided.
+/// The stores that have failed, each with the time until which it is avoided.
 #[derive(Debug, Default)]
 pub(crate) struct StoreHealth {
     marks: BTreeMap<u64, Mark>,
 }
 
 impl StoreHealth {
-    /// True if the store failed so lately that others should be asked first.
+    /// True if the store failed recently, so that other stores should be tried first.
     pub(crate) fn is_suspect(&self, store_id: u64) -> bool {
         self.marks.get(&store_id).is_some_and(|mark| Instant::now() < mark.until)
     }
 
-    /// Marks a store that could not be reached or did not respond: for longer each time in a row.
+    /// Marks a store that was unreachable or did not respond. The mark lasts longer with each consecutive failure.
     pub(crate) fn failed(&mut self, store_id: u64) {
         let now = Instant::now();
         let mark = self.marks.entry(store_id).or_insert(Mark { until: now, failures: 0 });
-        // Requests in flight at the same time fail together: that is one failure.
+        // Concurrent requests fail together, and count as one failure.
         if now >= mark.until {
             mark.until = now + MARK_FIRST.saturating_mul(1 << mark.failures.min(8)).min(MARK_LONGEST);
             mark.failures += 1;
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn marks_fade_grow_and_are_cleared() {
+    async fn failure_marks_expire_lengthen_and_clear_on_success() {
         let mut health = StoreHealth::default();
         health.failed(1);
         health.failed(1);

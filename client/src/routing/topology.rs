@@ -61,9 +61,9 @@ impl Topology {
     /// `-`/empty for unbounded. Other fields are ignored.
     ///
     /// # Errors
-    /// [`InvalidInput::Topology`] with the fault and its place.
+    /// [`InvalidInput::Topology`], which describes the error and its position.
     pub fn from_config_json(json: &str) -> Result<Self> {
-        // A file that was read as it is may begin with a byte order mark.
+        // The contents of a file may begin with a byte order mark.
         let json = json.strip_prefix('\u{feff}').unwrap_or(json);
         let file = nokv_topology::Topology::parse_routes(json).map_err(|finding| bad(finding.to_string()))?;
         let stores = file.stores.into_iter().map(|store| (store.store_id.0, store.addr));
@@ -72,14 +72,14 @@ impl Topology {
         Topology::new(stores, regions)
     }
 
-    /// Has [`crate::Client::connect`] use only a cluster whose nodes have this `--cluster-name`.
+    /// Restricts [`crate::Client::connect`] to a cluster whose nodes have this `--cluster-name`.
     #[must_use]
     pub fn with_cluster_name(self, name: impl Into<String>) -> Self {
         Self { cluster_name: Some(name.into()), ..self }
     }
 
-    /// A key as the config writes it: plain text, `hex:` and hexadecimal digits, or `-` or nothing for unbounded
-    /// (`None`).
+    /// Parses a key in the config's format: plain text, or `hex:` followed by hexadecimal digits. Returns `None` for
+    /// `-` or an empty string, which mean unbounded.
     ///
     /// # Errors
     /// [`InvalidInput::Topology`] if the digits are not hexadecimal.
@@ -90,7 +90,7 @@ impl Topology {
         }
     }
 
-    /// The region that holds `key`, encoded as bounds are.
+    /// Returns the region that contains the memcomparable-encoded `key`.
     pub fn region(&self, key: &[u8]) -> Option<&Located> {
         let (_, located) = self.regions.range::<[u8], _>(up_to(key)).next_back()?;
         contains(&located.region, key).then_some(located)

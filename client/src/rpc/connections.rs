@@ -1,5 +1,5 @@
-//! Connections to stores, by address. One at which the wrong party has answered is retired: its requests finish, and
-//! the next request dials, which resolves the name again.
+//! Connections to stores, by address. If the wrong server responds, the connection is retired: its requests complete,
+//! and the next request resolves the host name again and opens a new connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::RpcError;
 
-/// A younger connection is not retired. Many requests fail at once, and a name stays wrong for a while.
+/// The minimum age at which a connection is retired. It limits reconnects, because many requests fail together and a
+/// wrong DNS entry persists for a while.
 const AGE_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub(super) struct Connections<T>(Mutex<BTreeMap<String, Entry<T>>>);
 #[derive(Debug)]
 struct Entry<T> {
     connection: Arc<T>,
-    /// It changes once, if the cluster's id is learned late.
+    /// The expected server. It changes at most once, if the client learns the cluster id after connecting.
     recipient: Recipient,
     opened: Instant,
 }

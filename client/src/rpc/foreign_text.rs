@@ -1,5 +1,5 @@
-//! Errors of rustls, h2 and tonic that reach this client as text only: HTTP/2 drops their types.
-//! Each is classified here, and nowhere else.
+//! Errors of rustls, h2 and tonic that reach the client only as text, because the HTTP/2 layer drops their types.
+//! All matching on such text belongs in this file.
 
 /// A TLS alert with which a server rejected this client's certificate, before it read any request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,11 +7,13 @@ pub(crate) enum CertificateAlert {
     Expired,
     Revoked,
     NameNotAllowed,
-    /// An unknown authority, for example. It may be accepted soon: nodes reload certificates within seconds.
+    /// Any other problem, such as an unknown authority. It may be temporary, because nodes reload certificates within
+    /// seconds.
     Other,
 }
 
-/// The alert in the text of a connection error. Other alerts end a connection that was in use.
+/// Returns the certificate alert in the text of a connection error. Other alerts are ignored, because they can occur
+/// after requests have been sent.
 pub(crate) fn certificate_alert(text: &str) -> Option<CertificateAlert> {
     let (_, alert) = text.split_once("received fatal alert: ")?;
     match alert.split(|c: char| !c.is_ascii_alphanumeric()).next()? {

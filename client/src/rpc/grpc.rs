@@ -1,5 +1,5 @@
-//! The stores over gRPC: a connection or a few each, made when first needed, watched by HTTP/2 pings. Each failure
-//! shows if the request can have been executed.
+//! Unary gRPC calls to the stores. Connections are opened on first use and monitored with HTTP/2 pings.
+//! Each failure is classified by whether the store may have executed the request.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::rpc::{FeedStream, FollowRequests, FollowStream, MEMBER_HEADER, Reply,
 /// Options of connections.
 #[derive(Clone, Debug)]
 pub struct GrpcOptions {
-    /// Connections to each store, used in turn. With one, more requests share a system call; more connections spread
-    /// the work over processors, where there are many. Default 1.
+    /// The number of connections to each store, used in round-robin order. With one connection, more requests share a
+    /// system call. More connections spread the work over more processors. Default 1.
     pub connections_per_store: usize,
     /// Timeouts for connecting and for keepalives.
     pub times: ConnectionTimes,
@@ -50,9 +50,9 @@ impl Default for GrpcOptions {
 }
 
 impl GrpcOptions {
-    /// Endpoint of a store, but for `connect_timeout`. Windows are hyper's own, 5 MiB for a connection: h2 ends one on
-    /// which more small responses wait to be read than half of its window stands for, 256 bytes each, and a window that
-    /// adapts begins with 64 KiB: 128 responses.
+    /// Returns a store's endpoint, without `connect_timeout`. It keeps hyper's fixed window of 5 MiB per connection. h2
+    /// closes a connection when its unread small responses, counted as 256 bytes each, exceed half of the window. An
+    /// adaptive window starts at 64 KiB and would allow only 128 such responses.
     pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, RpcError> {
         let uri = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
         let endpoint = Endpoint::from_shared(uri).map_err(|error| RpcError::Unreachable(error.to_string()))?;
@@ -61,7 +61,7 @@ impl GrpcOptions {
     }
 }
 
-/// TinyKv, and TiKV's calls where the store has them, over gRPC.
+/// Calls stores over unary gRPC. Uses TiKV's calls if the store supports them, and TinyKv's calls otherwise.
 #[derive(Debug, Default)]
 pub struct GrpcRpc {
     options: GrpcOptions,
@@ -76,7 +76,7 @@ pub struct GrpcRpc {
 struct Pool {
     channels: Vec<UnaryChannel>,
     turn: AtomicUsize,
-    /// Support of TiKV's calls: [`NOT_KNOWN`], [`SERVED`] or [`UNSERVED`].
+    /// Whether the store supports TiKV's calls: [`NOT_KNOWN`], [`SERVED`] or [`UNSERVED`].
     tikv: AtomicU8,
 }
 
@@ -85,7 +85,7 @@ const SERVED: u8 = 1;
 const UNSERVED: u8 = 2;
 
 impl GrpcRpc {
-    /// A network with these `options`. No connection is made yet.
+    /// Creates the transport with these `options`. No connection is made yet.
     pub fn new(options: GrpcOptions) -> Self {
         GrpcRpc { options, ..GrpcRpc::default() }
     }
@@ -95,18 +95,20 @@ impl GrpcRpc {
         GrpcRpc { tls, ..self }
     }
 
-    /// Has nodes of other clusters refuse its connections, before they look at credentials that they do not know.
+    /// Sends the cluster's identity with each connection, so that nodes of other clusters reject it before they check
+    /// credentials.
     #[doc(hidden)]
     pub fn with_cluster(self, cluster: ClusterChoice) -> Self {
         GrpcRpc { cluster, ..self }
     }
 
-    /// Any store of the cluster: the context of each request says which.
+    /// The expected server, which is any store of the cluster. Each request's context identifies the exact store.
     pub(super) fn recipient(&self) -> Recipient {
         self.cluster.store(0)
     }
 
-    /// The next connection to `address` in turn. A broken one reconnects by itself with its next request.
+    /// Returns the next connection to `address` in round-robin order. A broken connection reconnects on its next
+    /// request.
     fn channel(&self, address: &str) -> Result<UnaryChannel, RpcError> {
         self.pool(address)?.next()
     }
@@ -137,17 +139,17 @@ impl Pool {
 pub(crate) fn classify(status: &Status) -> RpcError {
     let message = status.message().to_owned();
     if never_left(status) {
-        return RpcError::Unreachable(words(status));
+        return RpcError::Unreachable(status_text(status));
     }
     match status.code() {
         Code::Unimplemented => RpcError::Unimplemented(message),
         Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::DataLoss => {
             RpcError::Refused(errors::of_status(status))
         }
-        // A server that ends a connection because too much was asked of it says nothing of this request's size.
+        // The server closed an overloaded connection. This does not mean that the request was too large.
         Code::ResourceExhausted if is_http2_error(&message) => RpcError::Disconnected(message),
         Code::OutOfRange | Code::ResourceExhausted => RpcError::TooLarge(message),
-        // A status with a source was made here, of a connection that broke; one without came from the store.
+        // A status with a source was created locally for a broken connection. A status from the store has no source.
         Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled if status.source().is_some() => {
             RpcError::Disconnected(innermost(status))
         }
@@ -161,19 +163,19 @@ pub(crate) fn never_left(status: &Status) -> bool {
         || causes(status).any(|cause| cause.is::<ConnectError>() || certificate_alert(&cause.to_string()).is_some())
 }
 
-/// Text of the first cause: the errors around it only say that something failed.
+/// Returns the text of the root cause. The errors that wrap it add no useful detail.
 pub(crate) fn innermost(error: &dyn StdError) -> String {
     causes(error).last().map_or_else(|| error.to_string(), |cause| cause.to_string())
 }
 
-/// Text of a status: of its first cause, or else the server's own.
-pub(crate) fn words(status: &Status) -> String {
+/// Returns the text of a status's root cause, or the server's message if there is no cause.
+pub(crate) fn status_text(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), |cause| cause.to_string())
 }
 
-/// As [`words`], with a tag if the server did not accept the credentials: see `refusal::rejected_credentials`.
+/// As [`status_text`], with an error tag if the server rejected the credentials. See `refusal::rejected_credentials`.
 pub(crate) fn failure(status: &Status) -> String {
-    if status.code() == Code::Unauthenticated { errors::of_status(status) } else { words(status) }
+    if status.code() == Code::Unauthenticated { errors::of_status(status) } else { status_text(status) }
 }
 
 fn causes(error: &dyn StdError) -> impl Iterator<Item = &(dyn StdError + 'static)> {
@@ -276,7 +278,7 @@ macro_rules! forward {
                     let mut client = TikvClient::new(pool.next()?)
                         .max_decoding_message_size(self.options.answer_bytes_max)
                         .max_encoding_message_size(self.options.request_bytes_max);
-                    // Kept only until it is known that the store has the call.
+                    // Keep a copy for the fallback until the store is known to support the call.
                     let copy = (known == NOT_KNOWN).then(|| Box::new(request.clone()));
                     match (client.$tikv_method(Request::new(request)).await, copy) {
                         (Ok(answer), _) => {
@@ -347,7 +349,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_that_is_cut_off_is_no_message_that_is_too_large() {
+    fn closed_connection_is_not_classified_as_message_too_large() {
         let cut_off = Status::resource_exhausted("h2 protocol error: error reading a body from connection");
         assert_eq!(classify(&cut_off), RpcError::Disconnected(cut_off.message().to_owned()));
         let large = Status::resource_exhausted("decoded message length too large");
@@ -355,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refused_certificate_proves_that_nothing_was_read() {
+    fn only_certificate_alerts_prove_that_the_request_was_not_executed() {
         let ended = |alert: &str| {
             let why = std::io::Error::other(format!("received fatal alert: {alert}"));
             classify(&Status::from_error(Box::new(why)))

@@ -1,5 +1,6 @@
-//! Interface to the stores: one method for each TinyKv call that the client makes, a few of TiKV's, one of our own, and
-//! the errors of such a call. `GrpcRpc` implements it over the network; tests and the simulator in memory.
+//! The RPC interface to the stores, and its errors. There is one method for each TinyKv, TiKV or NoKV call that the
+//! client makes. `GrpcRpc` and `StreamRpc` implement it over the network. Tests and the simulator implement it in
+//! memory.
 //!
 //! | file | what |
 //! | --- | --- |
@@ -30,8 +31,8 @@ use nokv_proto::{kvrpcpb, nokvpb, tinykvpb};
 /// The future of a response.
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, RpcError>>;
 
-/// The metadata key under which a call without a context names its cluster. Unlike with the recipient of a connection,
-/// a store that knows no cluster id refuses too.
+/// The metadata key that carries the cluster id in calls that have no request context. This check is stricter than the
+/// check of a connection's recipient: a store that has no cluster id rejects the call too.
 pub const MEMBER_HEADER: &str = "nokv-member-of";
 
 /// The responses of a change feed in one region.
@@ -41,11 +42,12 @@ pub type FeedStream = BoxStream<'static, Result<nokvpb::SubscribeResponse, RpcEr
 #[doc(hidden)]
 pub type FollowRequests = BoxStream<'static, nokvpb::FollowRequest>;
 
-/// Their responses.
+/// The responses to [`FollowRequests`].
 #[doc(hidden)]
 pub type FollowStream = BoxStream<'static, Result<nokvpb::FollowResponse, RpcError>>;
 
-/// One request to one store, one response. No retries here, and no timeouts beyond connecting: the client has both.
+/// Sends one request to one store and returns the response. An implementation does not retry and has only a connect
+/// timeout, because the client handles retries and request timeouts.
 ///
 /// `address` is the store's address from the region directory. Dropping the future cancels the request; as after any
 /// lost response, the store may still execute it.
@@ -63,13 +65,13 @@ pub trait Rpc: Send + Sync + 'static {
     /// Phase two: makes locked keys visible.
     fn kv_commit<'a>(&'a self, address: &'a str, request: kvrpcpb::CommitRequest)
     -> Reply<'a, kvrpcpb::CommitResponse>;
-    /// Status of a transaction from its primary; rolls it back if its lock has expired.
+    /// Reads a transaction's status from its primary key, and rolls the transaction back if the lock has expired.
     fn kv_check_txn_status<'a>(
         &'a self,
         address: &'a str,
         request: tinykvpb::CheckTxnStatusRequest,
     ) -> Reply<'a, tinykvpb::CheckTxnStatusResponse>;
-    /// Undoes prewrites and forbids later ones of the same transaction.
+    /// Rolls back prewrites, and prevents later prewrites of these keys by the same transaction.
     fn kv_batch_rollback<'a>(
         &'a self,
         address: &'a str,
@@ -89,7 +91,7 @@ pub trait Rpc: Send + Sync + 'static {
     ) -> Reply<'a, kvrpcpb::ScanLockResponse> {
         unserved("KvScanLock")
     }
-    /// Sends a region the safe point of garbage collection. As [`Rpc::kv_scan_lock`], a call of TiKV's.
+    /// Sends the GC safe point to a region. Like [`Rpc::kv_scan_lock`], this call exists only in TiKV's service.
     fn kv_gc<'a>(&'a self, _address: &'a str, _request: kvrpcpb::GcRequest) -> Reply<'a, kvrpcpb::GcResponse> {
         unserved("KvGC")
     }
@@ -109,7 +111,7 @@ pub trait Rpc: Send + Sync + 'static {
         address: &'a str,
         request: tinykvpb::RawScanRequest,
     ) -> Reply<'a, tinykvpb::RawScanResponse>;
-    /// Region of the store that holds a key. Only NoKV's own servers know the call.
+    /// Returns the store's region that contains a key. Only NoKV's servers support this call.
     fn region_at<'a>(
         &'a self,
         address: &'a str,
@@ -119,7 +121,7 @@ pub trait Rpc: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(RpcError::Unimplemented(unknown))))
     }
 
-    /// [`Rpc::region_at`], which a store refuses unless it belongs to the cluster `cluster_id`; 0 = any cluster.
+    /// As [`Rpc::region_at`], but a store rejects the call unless it belongs to `cluster_id`. Zero matches any cluster.
     #[doc(hidden)]
     fn region_in_cluster<'a>(
         &'a self,
@@ -130,8 +132,8 @@ pub trait Rpc: Send + Sync + 'static {
         self.region_at(address, request)
     }
 
-    /// Phase one in TiKV's form, which can request one-phase and async commit. The default implementation, for stores
-    /// that support only TinyKV, omits both, and the response shows that.
+    /// Prewrites with TiKV's request, which can ask for one-phase or async commit. The default implementation, for
+    /// stores that support only TinyKV, drops both options, so the transaction commits in two phases.
     fn txn_prewrite<'a>(
         &'a self,
         address: &'a str,
@@ -140,7 +142,7 @@ pub trait Rpc: Send + Sync + 'static {
         self.kv_prewrite(address, tinykv_compat::prewrite(request))
     }
 
-    /// Reads the keys of one region from the last to the first, which TinyKv's call cannot do: `reverse` is set.
+    /// Scans one region in reverse key order, which TinyKv's call cannot do. The request has `reverse` set.
     fn txn_scan<'a>(&'a self, _address: &'a str, _request: kvrpcpb::ScanRequest) -> Reply<'a, kvrpcpb::ScanResponse> {
         unserved("KvScan of TiKV")
     }
@@ -155,7 +157,7 @@ pub trait Rpc: Send + Sync + 'static {
         Box::pin(tinykv_compat::batch_get(request, |request| self.kv_get(address, request)))
     }
 
-    /// Phase two over TiKV's service where there is one, whose errors carry more.
+    /// Commits through TiKV's service if the store supports it, because its errors are more detailed.
     fn txn_commit<'a>(
         &'a self,
         address: &'a str,
@@ -164,7 +166,7 @@ pub trait Rpc: Send + Sync + 'static {
         self.kv_commit(address, request)
     }
 
-    /// Status of a transaction in TiKV's form, which reports async commits; else in TinyKv's.
+    /// Reads a transaction's status with TiKV's call, which reports async-commit locks. Falls back to TinyKv's call.
     fn txn_status<'a>(
         &'a self,
         address: &'a str,
@@ -174,7 +176,7 @@ pub trait Rpc: Send + Sync + 'static {
         Box::pin(async move { answer.await.map(tinykv_compat::status_answer) })
     }
 
-    /// Locks keys of one region before their values are known. TinyKv has no such call, nor the next two.
+    /// Acquires pessimistic locks on keys of one region. TinyKv does not support pessimistic transactions.
     fn kv_pessimistic_lock<'a>(
         &'a self,
         _address: &'a str,
@@ -201,8 +203,8 @@ pub trait Rpc: Send + Sync + 'static {
         unserved("KvTxnHeartBeat")
     }
 
-    /// Checks a transaction's locks on keys of one region, and leaves a rollback mark on keys without one. TinyKv has
-    /// no such call, and no transactions that need it.
+    /// Checks an async-commit transaction's locks in one region, and writes a rollback record on keys that are not
+    /// locked. TinyKv does not support async commit.
     fn check_secondary_locks<'a>(
         &'a self,
         _address: &'a str,
@@ -225,32 +227,33 @@ pub trait Rpc: Send + Sync + 'static {
         Box::pin(stream::iter([Err(RpcError::Refused("the store does not support the change feed".to_owned()))]))
     }
 
-    /// Called when somebody else than the store seems to answer at `address`. Later requests use a new connection.
+    /// Called when the server at `address` appears not to be the expected store. Later requests use a new connection.
     #[doc(hidden)]
     fn reconnect(&self, _address: &str) {}
 
-    /// Streams the changes of many regions, on a connection of its own. Without it, [`Rpc::subscribe`] is used.
+    /// Streams the changes of many regions over a dedicated connection. If it is unsupported, [`Rpc::subscribe`] is
+    /// used.
     #[doc(hidden)]
     fn follow(&self, _address: &str, _requests: FollowRequests) -> FollowStream {
         Box::pin(stream::iter([Err(RpcError::Unimplemented("the store does not support Follow".to_owned()))]))
     }
 }
 
-/// The response of a store that knows TinyKv only to one of TiKV's calls.
+/// Returns the error for a call that the store does not support.
 pub(crate) fn unserved<'a, T: Send + 'a>(call: &str) -> Reply<'a, T> {
     Box::pin(std::future::ready(Err(RpcError::Unimplemented(format!("the store does not support {call}")))))
 }
 
-/// Why a request has no response. Each variant states whether the store may have executed it.
+/// The reason why a request has no response. Each variant states whether the store may have executed the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// No connection could be made: the request never left. Try another peer.
+    /// No connection could be made, so the request was not sent. Try another peer.
     #[error("cannot connect: {0}")]
     Unreachable(String),
     /// The connection was lost with the request in flight; it may have been executed. Try another peer.
     #[error("connection lost: {0}")]
     Disconnected(String),
-    /// No response in time; it may have been executed, or still be. Try another peer.
+    /// The response did not arrive in time. The request may have been executed, or may still be. Try another peer.
     #[error("no response within {0} ms")]
     Timeout(u128),
     /// The store does not support the call. Not retryable.
@@ -273,7 +276,7 @@ impl RpcError {
         matches!(self, RpcError::Disconnected(_) | RpcError::Timeout(_) | RpcError::Other(_) | RpcError::TooLarge(_))
     }
 
-    /// True if trying again, or elsewhere, cannot help.
+    /// True if a retry cannot help, even on another store.
     pub fn is_final(&self) -> bool {
         matches!(self, RpcError::Unimplemented(_) | RpcError::Refused(_) | RpcError::TooLarge(_))
     }

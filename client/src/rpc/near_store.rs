@@ -1,5 +1,5 @@
-//! A store in the client's own process, which is asked without a network.
-//! Its responses are those that it would send.
+//! A store in the client's own process, which is called without the network.
+//! It returns the same responses as over gRPC.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ pub trait NearStore: fmt::Debug + Send + Sync + 'static {
         ready(None).boxed()
     }
 
-    /// The id of the cluster's history as of the latest of those timestamps.
+    /// The id of the cluster's history as of the latest timestamp from [`NearStore::timestamps`].
     #[doc(hidden)]
     fn history(&self) -> u64 {
         0
     }
 }
 
-/// Timestamps of the own process while it leads placement, else of whoever does.
+/// An oracle that allocates timestamps in-process while this node is the placement leader, and remotely otherwise.
 #[derive(Debug)]
 pub(crate) struct NearOracle {
     pub(crate) store: Arc<dyn NearStore>,
@@ -46,7 +46,8 @@ impl TimestampOracle for NearOracle {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
         let answered = async move {
             match self.store.timestamps(count).await {
-                // The others notice the end of a standby, or of a history, by answering once more.
+                // After a promotion or a change of history, the remote oracle needs one more request to update its
+                // state.
                 Some(first) if !self.others.is_standby() && self.store.history() == self.history() => Ok(first),
                 _ => self.others.timestamps(count).await,
             }
@@ -71,7 +72,7 @@ impl TimestampOracle for NearOracle {
     }
 }
 
-/// The answer of `store` to `request`.
+/// Executes `request` on the in-process `store` and returns the response.
 pub(crate) async fn ask<Q: Streamed>(store: &dyn NearStore, request: Q) -> Result<Q::Answer, RpcError> {
     Q::answer(store.run(request.into_command()).await.map_err(|status| classify(&status))?)
 }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn timestamps_are_near_as_long_as_placement_is_led_there() {
+    async fn timestamps_are_local_while_this_node_leads_placement() {
         let store = Arc::new(Leads(Mutex::new(Some(Timestamp(7)))));
         let others = PlacementOracle::new(PlacementLink::new(["nobody".to_owned()]));
         let oracle = NearOracle { store: store.clone(), others };

@@ -1,5 +1,5 @@
-//! The client's requests as commands of a batch, and a batch's replies as their responses. Batches use kvproto, so the
-//! three calls whose TinyKv messages differ are converted to kvproto here, and their responses back.
+//! Converts requests to `BatchCommands` commands, and replies to responses. Batches use kvproto, so the three calls
+//! whose TinyKv messages differ are converted to and from kvproto here.
 
 use nokv_proto::tikvpb::batch_commands_request::request::Cmd;
 use nokv_proto::tikvpb::batch_commands_response::response::Cmd as Reply;
@@ -8,18 +8,18 @@ use nokv_proto::{kvrpcpb, tinykvpb};
 use crate::rpc::RpcError;
 use crate::txn::key_error;
 
-/// A request that can be one of many in a frame.
+/// A request that can be sent in a `BatchCommands` frame.
 pub(crate) trait Streamed {
-    /// Its response.
+    /// The response type.
     type Answer;
 
-    /// Command in a batch.
+    /// Converts the request to a batch command.
     fn into_command(self) -> Cmd;
 
-    /// The response, if `reply` is of its kind.
+    /// Extracts the response from `reply`.
     ///
     /// # Errors
-    /// [`RpcError::Other`] for a reply to another call; the effect on the store is then unknown.
+    /// [`RpcError::Other`] if the reply has the wrong type. The request may then have been executed.
     fn answer(reply: Reply) -> Result<Self::Answer, RpcError>;
 }
 
@@ -86,7 +86,7 @@ impl Streamed for tinykvpb::PrewriteRequest {
     }
 }
 
-/// TinyKV's number of an operation as kvproto's. A number that TinyKV does not have becomes one that nobody has.
+/// Converts a TinyKV operation code to kvproto's code. An unknown code becomes -1, which is invalid in both protocols.
 fn op_number(tiny: i32) -> i32 {
     match tinykvpb::Op::try_from(tiny) {
         Ok(tinykvpb::Op::Put) => kvrpcpb::Op::Put.into(),
@@ -106,7 +106,7 @@ impl Streamed for tinykvpb::CheckTxnStatusRequest {
             primary_key: self.primary_key,
             lock_ts: self.lock_ts,
             current_ts: self.current_ts,
-            // What TinyKv's call always does.
+            // TinyKv's call always rolls back a transaction that it does not find.
             rollback_if_not_exist: true,
             ..Default::default()
         })
@@ -115,7 +115,7 @@ impl Streamed for tinykvpb::CheckTxnStatusRequest {
     fn answer(reply: Reply) -> Result<Self::Answer, RpcError> {
         let Reply::CheckTxnStatus(answer) = reply else { return other_kind() };
         if let Some(error) = answer.error {
-            return Err(RpcError::Refused(key_error::words(&error)));
+            return Err(RpcError::Refused(key_error::message(&error)));
         }
         let kvrpcpb::CheckTxnStatusResponse { region_error, lock_ttl, commit_version, action, .. } = answer;
         Ok(tinykvpb::CheckTxnStatusResponse { region_error, lock_ttl, commit_version, action })
@@ -132,9 +132,9 @@ impl Streamed for tinykvpb::RawScanRequest {
 
     fn answer(reply: Reply) -> Result<Self::Answer, RpcError> {
         let Reply::RawScan(mut answer) = reply else { return other_kind() };
-        // kvproto has no other place for an error of the whole scan.
+        // kvproto reports an error of the whole scan in one of the pairs.
         let failed = answer.kvs.iter_mut().find_map(|pair| pair.error.take());
-        let error = failed.map(|error| key_error::words(&error));
+        let error = failed.map(|error| key_error::message(&error));
         let kvs = if error.is_some() { Vec::new() } else { answer.kvs };
         Ok(tinykvpb::RawScanResponse { region_error: answer.region_error, error: error.unwrap_or_default(), kvs })
     }
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tiny_kv_numbers_differently_is_renumbered() {
+    fn tiny_kv_operation_codes_are_converted() {
         let mutations = [0, 1, 2, 3, 9].map(|op| tinykvpb::Mutation { op, ..Default::default() }).to_vec();
         let Cmd::Prewrite(prewrite) = (tinykvpb::PrewriteRequest { mutations, ..Default::default() }).into_command()
         else {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_of_another_kind_is_never_an_answer() {
+    fn reply_of_the_wrong_type_is_an_error() {
         let reply = || Reply::RawPut(kvrpcpb::RawPutResponse::default());
         assert!(kvrpcpb::RawPutRequest::answer(reply()).is_ok());
         let error = kvrpcpb::RawDeleteRequest::answer(reply()).unwrap_err();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_of_a_scan_is_found_among_its_pairs() {
+    fn raw_scan_error_is_extracted_from_the_pairs() {
         let error = kvrpcpb::KeyError { abort: "no such cf".to_owned(), ..Default::default() };
         let pair = kvrpcpb::KvPair { error: Some(Box::new(error)), ..Default::default() };
         let reply = Reply::RawScan(kvrpcpb::RawScanResponse { kvs: vec![pair], ..Default::default() });

@@ -1,5 +1,5 @@
-//! The task of one stream to a store, which keeps it open while it is in use: connects when a request is queued,
-//! distributes the replies, and after a failure pauses before it tries again.
+//! The task that drives one stream to a store. It connects when a request is queued, dispatches the replies, and backs
+//! off before it reconnects after a failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use super::grpc::{failure, innermost};
 use super::stream_link::{Link, Lost};
 use crate::rpc::RpcError;
 
-/// Time during which a store without streams is asked by unary calls before it is tried again: it may be a newer one
-/// then.
+/// How long unary calls are used for a store that does not support streams. Streams are then tried again, because the
+/// store may have been upgraded.
 const UNSERVED_PAUSE: Duration = Duration::from_secs(60);
-/// Maximum size of a reply's frame beyond its largest response.
+/// The number of bytes by which a frame may exceed the size limit of its contents.
 const FRAME_ROOM_BYTES: usize = 2 << 20;
 
 const CLOSED: &str = "the store closed the stream";
@@ -33,26 +33,26 @@ pub(crate) struct Driver {
     pub(crate) answer_bytes_max: usize,
     /// Maximum size of a sent frame in bytes.
     pub(crate) frame_bytes_max: usize,
-    /// The pause after a failure; it doubles with each further one …
+    /// The initial backoff after a failure. It doubles with each consecutive failure.
     pub(crate) pause_min: Duration,
-    /// … up to this.
+    /// The maximum backoff.
     pub(crate) pause_max: Duration,
 }
 
 /// Reason for the end of a stream.
 enum End {
-    /// It could not be opened. Nothing was executed.
+    /// The stream could not be opened. No request was executed.
     Unreachable(String),
-    /// The store does not know the call.
+    /// The store does not support `BatchCommands`.
     Unserved,
-    /// It was open, or may have been; `answered` = a reply came back over it.
+    /// The stream broke, and requests may have been sent. `answered` is true if any reply had arrived.
     Lost { reason: String, answered: bool },
-    /// The store has ended it after answering all that it had read.
+    /// The store closed the stream after responding to every request that it had read.
     Drained { answered: bool },
 }
 
 impl Driver {
-    /// Never ends by itself.
+    /// Drives the stream until the task is aborted.
     pub(crate) async fn run(self, link: Arc<Link>) {
         let mut failures = 0;
         loop {

@@ -1,10 +1,10 @@
-//! State shared by callers and one stream to a store: queued requests, and those that wait for a reply. The stream
-//! takes all queued requests into one frame, and never waits for more.
+//! The state that callers share with one stream to a store: the queued requests and the requests in flight. The stream
+//! sends the queued requests in one frame, and never delays a frame to wait for more.
 //!
 //! ```text
 //!   ask ──► queued ──gather──► pending ──answer──► ask returns
-//!             │                   └── the stream is lost: may have run
-//!             └── no stream can be had: has not run
+//!             │                   └── the stream breaks: may have been executed
+//!             └── no stream can be opened: not executed
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,22 +29,22 @@ use crate::rpc::RpcError;
 /// Limits of one stream, from the client's side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkBounds {
-    /// Requests queued and unanswered; beyond it callers wait.
+    /// The maximum number of requests that are queued or in flight. Further callers wait.
     pub(crate) requests_max: usize,
-    /// Requests in one frame.
+    /// The maximum number of requests in one frame.
     pub(crate) frame_requests_max: usize,
-    /// Encoded bytes of requests in one frame; a larger request has a frame to itself.
+    /// The maximum encoded size of the requests in one frame. A larger request is sent in its own frame.
     pub(crate) frame_bytes_max: usize,
-    /// Encoded bytes of one request.
+    /// The maximum encoded size of one request.
     pub(crate) request_bytes_max: usize,
 }
 
 /// Reason why a request has no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lost {
-    /// The store knows no such streams. The request was not executed; ask by unary calls.
+    /// The store does not support streams. The request was not executed, and should be sent as a unary call.
     Unserved,
-    /// An error as of any other request.
+    /// The request failed with an ordinary RPC error.
     Failed(RpcError),
 }
 
@@ -54,7 +54,7 @@ type Waiter = oneshot::Sender<Result<Reply, Lost>>;
 #[derive(Debug)]
 pub(crate) struct Link {
     bounds: LinkBounds,
-    room: Semaphore,
+    permits: Semaphore,
     /// True once the store has accepted a stream, which proves that it supports them.
     served: AtomicBool,
     state: Mutex<State>,
@@ -62,16 +62,16 @@ pub(crate) struct Link {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By ascending id.
+    /// The requests that have not been sent yet, in ascending order of id.
     queued: VecDeque<Queued>,
     pending: BTreeMap<u64, Waiter>,
-    /// Ids are never used twice, not even on another stream.
+    /// The next request id. Ids are not reused, even after a reconnect.
     next_id: u64,
-    /// Number of the stream that may take requests; an older one may still be about to end.
-    life: u64,
+    /// The generation of the current stream. An older stream that is still closing cannot take requests.
+    generation: u64,
     /// Task to wake when a request is queued.
     waker: Option<Waker>,
-    /// Set while no stream can be opened: the error that every request gets at once.
+    /// The error with which all requests fail immediately while no stream can be opened.
     refusal: Option<Lost>,
 }
 
@@ -85,8 +85,8 @@ struct Queued {
 
 impl Link {
     pub(crate) fn new(bounds: LinkBounds) -> Self {
-        let room = Semaphore::new(bounds.requests_max.clamp(1, Semaphore::MAX_PERMITS));
-        Link { bounds, room, served: AtomicBool::new(false), state: Mutex::default() }
+        let permits = Semaphore::new(bounds.requests_max.clamp(1, Semaphore::MAX_PERMITS));
+        Link { bounds, permits, served: AtomicBool::new(false), state: Mutex::default() }
     }
 
     /// True if the store has accepted a stream before.
@@ -94,10 +94,10 @@ impl Link {
         self.served.load(Ordering::Relaxed)
     }
 
-    /// Sends a request and waits for its reply. Dropping the future gives it up: if it has not left, it never will.
+    /// Sends a request and waits for its reply. Dropping the future cancels a request that has not been sent yet.
     pub(crate) fn ask(&self, command: Cmd) -> impl Future<Output = Result<Reply, Lost>> {
         let bytes = command.encoded_len();
-        // Nothing in it borrows from the request, or it would be kept, and copied, twice.
+        // The block must not borrow from `command`, or the future would store and copy the command twice.
         async move {
             if bytes > self.bounds.request_bytes_max {
                 let text = format!(
@@ -106,7 +106,7 @@ impl Link {
                 );
                 return Err(Lost::Failed(RpcError::TooLarge(text)));
             }
-            let Ok(_room) = self.room.acquire().await else { return Err(stopped()) };
+            let Ok(_permit) = self.permits.acquire().await else { return Err(stopped()) };
             let (waiter, reply) = oneshot::channel();
             let mut ticket = Ticket { link: self, id: self.queue(command, bytes, waiter)?, answered: false };
             let reply = reply.await;
@@ -144,11 +144,11 @@ impl Link {
         .await;
     }
 
-    /// Frames of a new stream. Those of the one before end.
+    /// Returns the outgoing frames of a new stream, and ends those of the previous stream.
     pub(crate) fn begin(self: &Arc<Self>) -> Outgoing {
         let mut state = self.state.lock();
-        state.life += 1;
-        Outgoing { link: self.clone(), life: state.life }
+        state.generation += 1;
+        Outgoing { link: self.clone(), generation: state.generation }
     }
 
     /// Records that the store has accepted the stream.
@@ -156,10 +156,10 @@ impl Link {
         self.served.store(true, Ordering::Relaxed);
     }
 
-    /// Puts all queued requests into a frame.
-    fn gather(&self, life: u64, cx: &Context<'_>) -> Poll<Option<BatchCommandsRequest>> {
+    /// Moves queued requests into a frame, up to the frame's limits.
+    fn gather(&self, generation: u64, cx: &Context<'_>) -> Poll<Option<BatchCommandsRequest>> {
         let mut state = self.state.lock();
-        if state.life != life {
+        if state.generation != generation {
             return Poll::Ready(None);
         }
         let mut frame = BatchCommandsRequest::default();
@@ -182,10 +182,10 @@ impl Link {
         Poll::Ready(Some(frame))
     }
 
-    /// Distributes a frame's replies to their callers. An id without a caller is a request that was given up.
+    /// Dispatches a frame's replies to their callers. Replies to cancelled requests are discarded.
     ///
     /// # Errors
-    /// If a reply cannot be assigned to a request.
+    /// Fails if the frame has different numbers of responses and request ids.
     pub(crate) fn answer(&self, frame: BatchCommandsResponse) -> Result<(), String> {
         let BatchCommandsResponse { responses, request_ids, refusals, .. } = frame;
         if responses.len() != request_ids.len() {
@@ -208,33 +208,33 @@ impl Link {
                 (None, Some(reply)) => Ok(reply),
                 (None, None) => Err(Lost::Failed(RpcError::Unimplemented("the response is empty".to_owned()))),
             };
-            // Whoever gave up meanwhile does not want it.
+            // Sending fails only if the caller has been cancelled.
             let _ = waiter.send(reply);
         }
         Ok(())
     }
 
-    /// Ends the stream. Requests that it had taken fail with `error`; queued ones wait for the next one.
+    /// Ends the stream. Requests in flight fail with `error`, and queued requests wait for the next stream.
     pub(crate) fn lose(&self, error: RpcError) {
         let (lost, waker) = {
             let mut state = self.state.lock();
-            state.life += 1;
+            state.generation += 1;
             (std::mem::take(&mut state.pending), state.waker.take())
         };
-        // Its own half ends as well, or its connection would be kept for it.
+        // Wake the sending half so that it ends too. Otherwise it would keep the connection open.
         waker.into_iter().for_each(Waker::wake);
         fail(lost.into_values(), &Lost::Failed(error));
     }
 
-    /// Refuses requests while no stream can be opened: no queued one was executed, and further ones get this error at
-    /// once.
+    /// Fails all waiting requests because no stream can be opened. Later requests fail immediately with the same error,
+    /// until [`Link::admit`] is called.
     pub(crate) fn refuse(&self, why: &Lost) {
         if *why == Lost::Unserved {
             self.served.store(false, Ordering::Relaxed);
         }
         let (pending, queued, waker) = {
             let mut state = self.state.lock();
-            state.life += 1;
+            state.generation += 1;
             state.refusal = Some(why.clone());
             (std::mem::take(&mut state.pending), std::mem::take(&mut state.queued), state.waker.take())
         };
@@ -247,7 +247,7 @@ impl Link {
         self.state.lock().refusal = None;
     }
 
-    /// True if the store was found lately to have no streams.
+    /// True if the store was recently found not to support streams.
     pub(crate) fn is_unserved(&self) -> bool {
         !self.is_served() && self.state.lock().refusal == Some(Lost::Unserved)
     }
@@ -259,14 +259,14 @@ fn fail(waiters: impl Iterator<Item = Waiter>, lost: &Lost) {
     }
 }
 
-/// Error of requests after the stream's task has ended: its client was dropped, or its runtime ends.
+/// The error message after the stream's task has ended, because the client was dropped or the runtime shut down.
 pub(crate) const STOPPED: &str = "the client has closed its streams";
 
 fn stopped() -> Lost {
     Lost::Failed(RpcError::Disconnected(STOPPED.to_owned()))
 }
 
-/// A request in flight; dropped, it takes the request with it.
+/// A guard that removes a request from the link if the caller is cancelled.
 struct Ticket<'a> {
     link: &'a Link,
     id: u64,
@@ -286,17 +286,17 @@ impl Drop for Ticket<'_> {
     }
 }
 
-/// The frames of one stream, as long as it is the newest.
+/// The outgoing frames of one stream. They end when a newer stream begins.
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     link: Arc<Link>,
-    life: u64,
+    generation: u64,
 }
 
 impl Stream for Outgoing {
     type Item = BatchCommandsRequest;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.link.gather(self.life, cx)
+        self.link.gather(self.generation, cx)
     }
 }

@@ -1,6 +1,6 @@
-//! The stores over streams that carry many requests each (`tikvpb.Tikv/BatchCommands`): a request costs a fraction of a
-//! call of its own, and all requests that are queued while a frame is on its way are the next frame. A store that does
-//! not support such streams is asked by unary calls.
+//! Calls to the stores over `tikvpb.Tikv/BatchCommands` streams, which cost much less per request than unary calls.
+//! Requests that are queued while one frame is being sent form the next frame. If a store does not support streams, the
+//! client falls back to unary calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,22 +22,21 @@ use crate::rpc::{FeedStream, FollowRequests, FollowStream, Reply, Rpc, RpcError}
 /// Options of streams.
 #[derive(Clone, Debug)]
 pub struct StreamOptions {
-    /// Options of their connections, with the maximum sizes of requests and responses; and, for stores without streams,
-    /// of the connections for unary calls.
+    /// The connection options and message size limits. They also apply to the unary calls that are used as a fallback.
     pub grpc: GrpcOptions,
-    /// Streams to each store, used in turn, each with a connection of its own. More of them share the work among
-    /// processors, fewer make larger frames. Default 1.
+    /// The number of streams to each store, used in round-robin order. Each stream has its own connection. More streams
+    /// spread the work over more processors, and fewer streams give larger frames. Default 1.
     pub streams_per_store: usize,
-    /// Requests queued or unanswered on a stream; beyond it a request waits for its turn. Default 1,024.
+    /// The maximum number of requests that are queued or in flight on a stream. Further requests wait. Default 1,024.
     pub requests_max: usize,
-    /// Requests in one frame. Default 256.
+    /// The maximum number of requests in one frame. Default 256.
     pub frame_requests_max: usize,
-    /// Bytes of requests in one frame; a larger request has a frame to itself. Default 1 MiB.
+    /// The maximum size of the requests in one frame. A larger request is sent in its own frame. Default 1 MiB.
     pub frame_bytes_max: usize,
-    /// The pause after a stream could not be opened, in which requests fail at once; it doubles with each further
-    /// failure. Default 50 ms.
+    /// The initial backoff after a stream could not be opened. It doubles with each consecutive failure, and requests
+    /// fail immediately during the backoff. Default 50 ms.
     pub pause_min: Duration,
-    /// The longest such pause. Default 1 s.
+    /// The maximum backoff. Default 1 s.
     pub pause_max: Duration,
 }
 
@@ -55,14 +54,14 @@ impl Default for StreamOptions {
     }
 }
 
-/// Calls stores over streams. A stream is opened on first use, by a task on the caller's runtime, and closed when this
-/// is dropped.
+/// Calls stores over streams. A stream is opened on first use, by a task on the caller's runtime, and closed when the
+/// `StreamRpc` is dropped.
 #[derive(Debug)]
 pub struct StreamRpc {
     options: StreamOptions,
     unary: GrpcRpc,
     stores: Connections<Store>,
-    /// The store of this process, by its address.
+    /// The address and the handle of the in-process store, if there is one.
     near: Option<(String, Arc<dyn NearStore>)>,
 }
 
@@ -74,7 +73,7 @@ struct Store {
 }
 
 impl StreamRpc {
-    /// A network with these `options`. No connection is made yet.
+    /// Creates the transport with these `options`. No connection is made yet.
     pub fn new(options: StreamOptions) -> Self {
         StreamRpc { unary: GrpcRpc::new(options.grpc.clone()), options, stores: Connections::default(), near: None }
     }
@@ -129,7 +128,7 @@ impl Default for StreamRpc {
 }
 
 impl Store {
-    /// The next stream in turn.
+    /// Returns the next stream in round-robin order.
     fn next(&self) -> Result<&Link, RpcError> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let link = self.streams.get(turn % self.streams.len().max(1)).map(|(link, _)| &**link);
@@ -163,7 +162,7 @@ macro_rules! stream {
                 self.unary.reconnect(address);
             }
 
-            // Seldom, and each on its own.
+            // The next three calls are rare, so they are sent as unary calls.
             fn kv_scan_lock<'a>(
                 &'a self,
                 address: &'a str,
@@ -194,7 +193,7 @@ macro_rules! stream {
                     if link.is_unserved() {
                         return self.unary.$method(address, request).await;
                     }
-                    // Kept only until it is known that the store takes streams.
+                    // Keep a copy for the fallback until the store is known to support streams.
                     let copy = (!link.is_served()).then(|| Box::new(request.clone()));
                     let lost = match link.ask(request.into_command()).await {
                         Ok(reply) => return <$request>::answer(reply),

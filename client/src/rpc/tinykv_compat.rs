@@ -1,6 +1,5 @@
-//! kvproto's requests as TinyKv's, for a store that knows only these. Fields that TinyKv does not have are left out,
-//! and its response shows that: neither a bound nor a commit timestamp, so that the transaction is committed in two
-//! phases.
+//! Converts kvproto requests for stores that support only TinyKv. Fields that TinyKv lacks are dropped. A prewrite
+//! response then has neither `min_commit_ts` nor a commit timestamp, so the transaction commits in two phases.
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -8,7 +7,7 @@ use nokv_proto::{kvrpcpb, tinykvpb};
 
 use crate::rpc::{Reply, RpcError};
 
-/// Phase one. All mutations of this client have a form there: puts, deletions and locks.
+/// Converts a prewrite request. TinyKv supports all mutations that this client sends: puts, deletions and locks.
 pub(crate) fn prewrite(request: kvrpcpb::PrewriteRequest) -> tinykvpb::PrewriteRequest {
     let mutation = |mutation: kvrpcpb::Mutation| tinykvpb::Mutation {
         op: op_number(mutation.op),
@@ -24,7 +23,8 @@ pub(crate) fn prewrite(request: kvrpcpb::PrewriteRequest) -> tinykvpb::PrewriteR
     }
 }
 
-/// kvproto's number of an operation as TinyKV's. One that TinyKV does not have becomes one that nobody has.
+/// Converts a kvproto operation code to TinyKV's code. Any other operation becomes -1, which is invalid in both
+/// protocols.
 fn op_number(op: i32) -> i32 {
     match kvrpcpb::Op::try_from(op) {
         Ok(kvrpcpb::Op::Put) => tinykvpb::Op::Put.into(),
@@ -34,7 +34,7 @@ fn op_number(op: i32) -> i32 {
     }
 }
 
-/// Status request for a transaction; TinyKv's always rolls back a transaction that it does not find.
+/// Converts a status request. TinyKv's call always rolls back a transaction that it does not find.
 pub(crate) fn status(request: kvrpcpb::CheckTxnStatusRequest) -> tinykvpb::CheckTxnStatusRequest {
     tinykvpb::CheckTxnStatusRequest {
         context: request.context,
@@ -44,7 +44,7 @@ pub(crate) fn status(request: kvrpcpb::CheckTxnStatusRequest) -> tinykvpb::Check
     }
 }
 
-/// Its response.
+/// Converts the response to a status request.
 pub(crate) fn status_answer(answer: tinykvpb::CheckTxnStatusResponse) -> kvrpcpb::CheckTxnStatusResponse {
     kvrpcpb::CheckTxnStatusResponse {
         region_error: answer.region_error,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_tiny_kv_numbers_differently_is_renumbered() {
+    fn tiny_kv_operation_codes_are_converted() {
         let mutations = [0, 1, 2, 3, 4, 6].map(|op| kvrpcpb::Mutation { op, ..Default::default() }).to_vec();
         let tiny = prewrite(kvrpcpb::PrewriteRequest { mutations, try_one_pc: true, ..Default::default() });
         let ops: Vec<i32> = tiny.mutations.iter().map(|mutation| mutation.op).collect();

@@ -46,7 +46,7 @@ impl Client {
             budget.check()?;
             match tokio::time::timeout(budget.remaining(), self.look_up(&key)).await {
                 Ok(Ok(location)) => return Ok(location),
-                Ok(Err(reason)) => budget.note_unreached(reason),
+                Ok(Err(reason)) => budget.note_unreachable(reason),
                 Err(_) => return Err(budget.expired()),
             }
             budget.back_off(Wait::Oracle, Duration::ZERO).await?;

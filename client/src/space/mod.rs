@@ -199,7 +199,7 @@ impl Space {
         // What is wrong is said before anything is sent.
         self.new_value(key, value.clone(), ttl, Timestamp::ZERO)?;
         let make = |start_ts| Ok(Mutation::put(&whole_key, self.new_value(key, value.clone(), ttl, start_ts)?));
-        self.run(|client| async move { client.write_made("put", make).await }).await
+        self.run(|client| async move { client.write_with("put", make).await }).await
     }
 
     /// Removes `key`, if it exists, in its own transaction.

@@ -1,5 +1,5 @@
-//! Single writes, each a transaction of its own. They rest on nothing that was read, so a store that commits one in
-//! one phase orders it behind concurrent writes, and they may simply be begun again when they are aborted.
+//! Single writes, each in its own transaction. These are blind writes: they depend on no read. In one-phase commit a
+//! store therefore orders them after concurrent writes, and an aborted write can simply be retried.
 
 use std::time::Duration;
 
@@ -40,11 +40,12 @@ impl Client {
 
     async fn write(&self, operation: &'static str, mutation: Mutation) -> Result<Timestamp> {
         self.check_key(&mutation.key)?;
-        self.write_made(operation, |_| Ok(mutation.clone())).await
+        self.write_with(operation, |_| Ok(mutation.clone())).await
     }
 
-    /// The same for a mutation that is made of its start timestamp, anew for each attempt.
-    pub(crate) async fn write_made(
+    /// Commits one mutation, retrying on conflicts. `make` builds the mutation from the start timestamp of each
+    /// attempt.
+    pub(crate) async fn write_with(
         &self,
         operation: &'static str,
         make: impl Fn(Timestamp) -> Result<Mutation>,
@@ -62,15 +63,16 @@ impl Client {
         }
     }
 
-    /// One attempt. Its start timestamp and the floor of its commit are drawn at once: nothing happens in between.
+    /// Makes one attempt. Nothing is read before the commit, so one oracle request allocates both the start timestamp
+    /// and the lower bound of the commit timestamp.
     async fn write_once(
         &self,
         make: impl FnOnce(Timestamp) -> Result<Vec<Mutation>>,
         budget: &mut Budget,
     ) -> Result<Timestamp> {
-        let may_choose = self.may_choose();
-        let start_ts = self.draw_some(if may_choose { 2 } else { 1 }, budget).await?;
-        let floor = may_choose.then(|| start_ts.next());
+        let stores_may_choose_ts = self.stores_may_choose_ts();
+        let start_ts = self.allocate_ts_batch(if stores_may_choose_ts { 2 } else { 1 }, budget).await?;
+        let floor = stores_may_choose_ts.then(|| start_ts.next());
         let begun = Begun { floor, is_blind: true, ..Begun::at(start_ts) };
         let mutations = make(start_ts)?;
         let primary = mutations.first().map(|mutation| mutation.key.clone()).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Background work after a response: commits of secondaries, rollbacks. Counted and bounded, so that it can be waited
-//! for and never piles up.
+//! Work that continues after the caller has its result: commits of secondary keys, and rollbacks. Tasks are counted so
+//! that the client can wait for them, and their number is limited.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,13 +13,13 @@ use crate::error::Result;
 /// The background tasks of one client.
 #[derive(Debug)]
 pub(crate) struct Background {
-    /// Notifies only when it falls to zero: a notification takes eight mutexes.
+    /// The number of running tasks. Waiters are notified only at zero, because a notification locks eight mutexes.
     running: watch::Sender<usize>,
     slots: Arc<Semaphore>,
     failures: Arc<AtomicU64>,
 }
 
-/// Counts one task, also if it panics or its runtime goes away.
+/// A guard that counts one running task. It decrements the count even if the task panics or the runtime shuts down.
 struct Running(watch::Sender<usize>);
 
 impl Drop for Running {
@@ -40,8 +40,8 @@ impl Background {
         }
     }
 
-    /// Runs `work` in a task of its own, so that it ends properly even if whoever waits for it goes away. It comes in a
-    /// box, since a task's future is copied several times.
+    /// Runs `work` in a separate task, so that it completes even if the caller is cancelled. The future is boxed
+    /// because spawning copies it several times.
     pub(crate) fn detach<T: Send + 'static>(&self, work: BoxFuture<'static, T>) -> JoinHandle<T> {
         let running = self.count();
         tokio::spawn(async move {
@@ -50,7 +50,8 @@ impl Background {
         })
     }
 
-    /// Runs `work` behind the caller's back if a slot is free, else before returning. A failure is only counted.
+    /// Runs `work` in the background if a slot is free, and otherwise before returning. A failure is counted, not
+    /// returned.
     pub(crate) async fn run(&self, work: BoxFuture<'static, Result<()>>) {
         let failures = self.failures.clone();
         let counted = async move {
@@ -77,7 +78,7 @@ impl Background {
         let _ = running.wait_for(|running| *running == 0).await;
     }
 
-    /// Background work that failed so far.
+    /// The number of background tasks that have failed.
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }

@@ -126,7 +126,7 @@ impl Client {
             ScanLockRequest { max_version: safe_point.0 - 1, start_key: from.clone(), limit, ..Default::default() };
         let (route, answer) = self.call(&encoded(&from), &request, budget).await?;
         if let Some(error) = answer.error {
-            return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
+            return Err(Error::Refused { address: route.address.to_string(), reason: key_error::message(&error) });
         }
         let next = match answer.locks.last() {
             Some(last) if answer.locks.len() >= limit as usize => Some(successor(&last.key)),
@@ -163,7 +163,7 @@ impl Client {
             let mut budget = self.budget("garbage collection: set the safe point");
             let (route, answer) = self.call(&encoded(&from), &request, &mut budget).await?;
             if let Some(error) = answer.error {
-                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::words(&error) });
+                return Err(Error::Refused { address: route.address.to_string(), reason: key_error::message(&error) });
             }
             regions.push(route.region.id);
             next = behind(&route.region).filter(|key| !range.ends_at(key));

@@ -1,5 +1,5 @@
-//! Phase two: the primary's commit decides; the secondaries follow. The one place where an outcome can become unknown,
-//! and where it is determined if possible.
+//! The second phase of a commit. Committing the primary key decides the transaction, and the secondary keys follow. If
+//! the response for the primary is lost, the outcome is unknown, and this module tries to determine it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,17 +26,17 @@ use crate::routing::spread::{Batch, Located, OnError, Step};
 /// A committed primary.
 pub(crate) struct PrimaryCommitted {
     pub(crate) commit_ts: Timestamp,
-    /// The keys committed with it: the primary, and its neighbours that shared the request.
+    /// The committed keys: the primary and the other keys in the same request.
     pub(crate) keys: BTreeSet<Bytes>,
 }
 
 impl Client {
-    /// Draws the commit timestamp, which is not below `bound`, validates the transaction's reads at it, and commits the
-    /// primary, with as many keys of its region as one request takes.
+    /// Allocates a commit timestamp of at least `bound`, validates the transaction's reads at that timestamp, and
+    /// commits the primary key together with as many keys of its region as fit in one request.
     ///
     /// # Errors
-    /// [`Error::Undetermined`] if a commit was sent and its outcome cannot be determined before the deadline. Every
-    /// other error means: not committed, and it never will be.
+    /// [`Error::Undetermined`] if a commit request was sent and its outcome cannot be determined before the deadline.
+    /// Any other error means that the transaction has not committed and never will.
     pub(crate) async fn commit_primary(
         &self,
         transaction: &TwoPhase,
@@ -82,18 +82,19 @@ impl Client {
                 keys: keys.clone(),
                 ..Default::default()
             };
-            let Some(answer) = self.attempt(&route, request, budget).await? else { continue };
-            let Some(error) = answer.error else {
-                // An earlier call of `mutate` with the same arguments may have been faster.
-                let commit_ts = if answer.commit_version > 0 { Timestamp(answer.commit_version) } else { commit_ts };
+            let Some(response) = self.attempt(&route, request, budget).await? else { continue };
+            let Some(error) = response.error else {
+                // An earlier `mutate` call with the same arguments may have committed first, at another timestamp.
+                let commit_ts =
+                    if response.commit_version > 0 { Timestamp(response.commit_version) } else { commit_ts };
                 return Ok(PrimaryCommitted { commit_ts, keys: keys.into_iter().collect() });
             };
             if let Some(expired) = &error.commit_ts_expired
-                && matches!(transaction.commit_ts, CommitTs::Drawn { .. })
+                && matches!(transaction.commit_ts, CommitTs::Allocated { .. })
             {
-                // A reader of a later snapshot pushed the lock. It is still there, so nothing was committed, and an
-                // earlier try that is still on its way will be refused like this one.
-                budget.now_known();
+                // A reader has pushed the lock's `min_commit_ts`. The lock still exists, so nothing has committed, and
+                // an earlier attempt that is still in flight will be rejected too.
+                budget.clear_may_have_run();
                 budget.back_off(Wait::Moved, Duration::ZERO).await?;
                 commit_ts = self.commit_ts(transaction, bound.max(Timestamp(expired.min_commit_ts)), budget).await?;
                 unvalidated = transaction.reads.as_deref().filter(|_| !failpoint::is_on(VALIDATE_ONCE));
@@ -102,7 +103,8 @@ impl Client {
             if !budget.may_have_run() {
                 return Err(Error::Aborted { start_ts, reason: key_error::reason(*error) });
             }
-            // Forbids what is still on its way, if nothing is decided yet.
+            // An earlier attempt may have committed or may still be in flight. Read the outcome from the primary, and
+            // roll the transaction back if it is undecided.
             return match self.decide_own(start_ts, &transaction.primary.user, budget).await? {
                 TxnOutcome::Committed(commit_ts) => {
                     Ok(PrimaryCommitted { commit_ts, keys: BTreeSet::from([transaction.primary.user.clone()]) })
@@ -113,21 +115,22 @@ impl Client {
     }
 
     /// # Errors
-    /// [`Error::Protocol`] if the oracle gives a timestamp that is not above the start timestamp.
+    /// [`Error::Protocol`] if the oracle returns a timestamp that is not above the start timestamp.
     async fn commit_ts(&self, transaction: &TwoPhase, bound: Timestamp, budget: &mut Budget) -> Result<Timestamp> {
         let start_ts = transaction.start_ts;
         match transaction.commit_ts {
             CommitTs::Given(commit_ts) => Ok(commit_ts),
-            CommitTs::AtLeast { asked, .. } if !bound.is_zero() && bound <= asked => Ok(asked),
-            CommitTs::AtLeast { asked, .. } => Ok(self.draw_from(bound, 1, budget).await?.max(asked)),
-            CommitTs::Drawn { .. } => match self.draw_from(bound, 1, budget).await? {
+            CommitTs::AtLeast { requested, .. } if !bound.is_zero() && bound <= requested => Ok(requested),
+            CommitTs::AtLeast { requested, .. } => Ok(self.allocate_ts_from(bound, 1, budget).await?.max(requested)),
+            CommitTs::Allocated { .. } => match self.allocate_ts_from(bound, 1, budget).await? {
                 commit_ts if commit_ts > start_ts => Ok(commit_ts),
                 commit_ts => Err(Error::Protocol(format!("timestamp oracle: returned {commit_ts} after {start_ts}"))),
             },
         }
     }
 
-    /// The primary, then the other keys of its region that fit its request: they share its one log entry.
+    /// Returns the primary key and the other keys of its region that fit in the same request, and thus in one Raft
+    /// entry.
     fn primary_batch(&self, transaction: &TwoPhase, route: &Route) -> Vec<Bytes> {
         let options = &self.inner.options;
         let primary = &transaction.primary.user;
@@ -147,8 +150,8 @@ impl Client {
         keys
     }
 
-    /// Commits the other keys in the background: the transaction is decided, and the next client that meets one of
-    /// these locks can resolve it as well.
+    /// Commits the secondary keys in the background. The transaction is already decided, so any client that encounters
+    /// one of these locks can also resolve it.
     pub(crate) async fn commit_secondaries(&self, transaction: &TwoPhase, commit_ts: Timestamp, keys: BTreeSet<Bytes>) {
         if keys.is_empty() {
             return;
@@ -166,13 +169,13 @@ impl Client {
                 ..Default::default()
             };
             let budget = client.budget("commit of secondaries");
-            let send = |batch| client.end_batch(start_ts, batch, request, |answer| answer.error);
+            let send = |batch| client.end_batch(start_ts, batch, request, |response| response.error);
             client.spread(keys, &budget, OnError::GoOn, send).await
         };
         self.inner.background.run(work.boxed()).await;
     }
 
-    /// Ends the transaction on the keys of a batch: `request` commits them or rolls them back.
+    /// Commits or rolls back the keys of one batch, depending on the request that `request` builds.
     pub(crate) async fn end_batch<C: Call>(
         &self,
         start_ts: Timestamp,
@@ -182,10 +185,10 @@ impl Client {
     ) -> Result<Step<LocatedKey>> {
         let Batch { route, items, mut budget } = batch;
         let request = request(items.iter().map(|key| key.user.clone()).collect());
-        let Some(answer) = self.attempt(&route, request, &mut budget).await? else {
+        let Some(response) = self.attempt(&route, request, &mut budget).await? else {
             return Ok(Step::Again(items, budget));
         };
-        match error_of(answer) {
+        match error_of(response) {
             None => Ok(Step::Done),
             Some(error) => Err(Error::Aborted { start_ts, reason: key_error::reason(*error) }),
         }

@@ -1,6 +1,6 @@
-//! Reads of committed data for NoKV's own programs, which buffer their writes and decode expiry times themselves.
-//! A serializable transaction validates these reads like any other. One at a timestamp after the start is valid only
-//! for keys that an optimistic transaction does not write: its prewrite checks them against the start timestamp.
+//! Reads of committed data for NoKV's own programs, which buffer their writes and decode expiry times themselves. A
+//! serializable transaction validates these reads like any other. An optimistic transaction must not read a key after
+//! its start timestamp and also write that key, because the prewrite checks for conflicts since the start timestamp.
 
 use std::collections::BTreeMap;
 
@@ -55,12 +55,14 @@ impl Transaction {
         self.record(|reads| reads.add_expiry(key, expires_at_ms));
     }
 
-    /// Makes a serializable transaction fail if `key` is put or deleted after `after`, even if it is absent as before.
+    /// Makes a serializable transaction fail if `key` is put or deleted after `after`, even if its value ends up the
+    /// same.
     pub fn commit_before_write(&self, key: &[u8], after: Timestamp) {
         self.record(|reads| _ = reads.unwritten.insert(Bytes::copy_from_slice(key), after));
     }
 
-    /// Locks the keys that a pessimistic transaction writes, so that earlier writes to them are no write conflict.
+    /// Locks the keys that a pessimistic transaction writes, so that earlier commits of those keys cause no write
+    /// conflict.
     ///
     /// # Errors
     /// As [`Transaction::get_for_update`].

@@ -1,5 +1,5 @@
-//! The end of a commit in semi-synchronous replication: the wait for the standby, and the error if it does not confirm.
-//! The client waits after it has sent the commits of its secondaries, whose locks hold the change feed back.
+//! The last step of a commit under semi-synchronous replication: waiting for the standby's confirmation. The client
+//! starts to commit the secondary keys before it waits, because their locks delay the change feed to the standby.
 
 use std::time::Duration;
 
@@ -18,15 +18,15 @@ use crate::error::{Error, Result};
 use crate::oracle::confirmations::Confirmations;
 use crate::routing::budget::Budget;
 
-/// Transactions whose locks [`Client::finish_decided_locks`] resolves at a time.
+/// The number of transactions whose locks [`Client::finish_decided_locks`] resolves concurrently.
 const TRANSACTIONS_AT_ONCE: usize = 32;
-/// How long placement may be silent about the replication mode before a store is asked instead.
+/// How long a commit waits for placement to report the replication mode before it also queries a store.
 const ASK_STORE_AFTER: Duration = Duration::from_millis(250);
 
 impl Error {
     /// The commit timestamp, if the transaction is committed in this cluster but the standby has not confirmed it
-    /// ([`ErrorCode::Unconfirmed`]). A forced promotion of the standby may lose it. Do not run it again: pass the
-    /// timestamp to [`Client::confirm`] to keep waiting.
+    /// ([`ErrorCode::Unconfirmed`]). A forced promotion of the standby may lose the transaction. Do not run the
+    /// transaction again: pass the timestamp to [`Client::confirm`] to keep waiting.
     #[must_use]
     pub fn unconfirmed_commit(&self) -> Option<Timestamp> {
         let Error::Undetermined { last, .. } = self else { return None };
@@ -35,8 +35,9 @@ impl Error {
 }
 
 impl Client {
-    /// Returns a clone whose commits do not wait for the standby. For the preparatory steps of NoKV's own operations,
-    /// whose `unconfirmed` would be taken for that of the whole. A later confirmation includes them.
+    /// Returns a clone whose commits do not wait for the standby. NoKV's own operations use it for preparatory steps,
+    /// where an `unconfirmed` error would be mistaken for the result of the whole operation. A later confirmation
+    /// covers these commits too.
     #[doc(hidden)]
     #[must_use]
     pub fn without_standby_wait(&self) -> Self {
@@ -45,18 +46,18 @@ impl Client {
         client
     }
 
-    /// Waits until the semi-synchronous standby has everything that is committed at or below `timestamp`. In the other
-    /// modes it returns at once. Commits do this by themselves; call it to keep waiting after
-    /// [`Error::unconfirmed_commit`], or with the timestamp of a read before you act on what you have read.
+    /// Waits until the semi-synchronous standby has all commits at or below `timestamp`. Returns immediately in the
+    /// other replication modes. Commits wait automatically. Call this method to keep waiting after
+    /// [`Error::unconfirmed_commit`], or with the timestamp of a read before you act on its result.
     ///
     /// # Errors
-    /// [`Error::Undetermined`] with the code [`ErrorCode::Unconfirmed`], after the timeout of the mode or at a deadline
-    /// that the program has set.
+    /// [`Error::Undetermined`] with the code [`ErrorCode::Unconfirmed`], after the semi-synchronous timeout or at a
+    /// deadline that the application has set.
     pub async fn confirm(&self, timestamp: Timestamp) -> Result<()> {
         self.confirm_commit(None, timestamp, &self.budget("commit")).await
     }
 
-    /// The same for a `version` that a read at `read_ts` has found. For NoKV's own programs.
+    /// As [`Client::confirm`], for a `version` that was returned by a read at `read_ts`. For NoKV's own programs.
     #[doc(hidden)]
     pub async fn confirm_read(&self, version: Timestamp, read_ts: Timestamp) -> Result<()> {
         // A version from before a promotion cannot be confirmed by its own timestamp.
@@ -67,7 +68,8 @@ impl Client {
         }
     }
 
-    /// The same for a transaction, given by start timestamp and primary. The default deadline does not shorten it.
+    /// As [`Client::confirm`], for a transaction identified by its start timestamp and primary key. The client's
+    /// default deadline does not limit the wait.
     pub(super) async fn confirm_commit(
         &self,
         transaction: Option<(Timestamp, &Bytes)>,
@@ -88,8 +90,8 @@ impl Client {
         Err(Error::Undetermined { operation: "commit", start_ts, last: error.to_string() })
     }
 
-    /// Returns if the primary's store acknowledges the commit as it would to a client that does not wait itself. Unlike
-    /// a client, a store knows without placement that there is no standby to wait for.
+    /// Completes when the primary key's store acknowledges the commit, as it would for a client that leaves the wait to
+    /// the stores. Unlike a client, a store can tell that there is no standby even while placement is unavailable.
     async fn confirmed_by_store(&self, confirmations: &Confirmations, transaction: Option<(Timestamp, &Bytes)>) {
         let Some((Timestamp(lock_ts), primary)) = transaction else { return std::future::pending().await };
         let (key, primary_key) = (Key::encode(primary), primary.clone());
@@ -107,8 +109,8 @@ impl Client {
         }
     }
 
-    /// Resolves those of the prewritten `locks` that have expired by `now` or whose primary is decided. It waits for
-    /// no transaction, and skips what fails. For the change feed.
+    /// Resolves the prewritten `locks` that have expired by `now` or whose transaction is decided. Does not wait for
+    /// active transactions, and ignores errors. The change feed uses this method.
     #[doc(hidden)]
     pub async fn finish_decided_locks(&self, locks: Vec<LockInfo>, now: Timestamp) {
         let finish = |group| async move { drop(self.finish_if_decided(group, now).await) };
@@ -119,7 +121,7 @@ impl Client {
         let (LockGroup { owner, primary, locks, .. }, mut budget) = (group, self.budget("resolve locks"));
         let has_primary = locks.iter().any(|lock| lock.key == primary);
         if !has_primary {
-            // This does not end the transaction, whose primary may not be locked yet.
+            // This query does not roll the transaction back, because its primary key may not be locked yet.
             let status = self.primary_status(owner, &primary).await?;
             if status.commit_version > 0 {
                 let outcome = TxnOutcome::Committed(Timestamp(status.commit_version));

@@ -1,5 +1,5 @@
-//! The locks that a pessimistic transaction holds. They live for as long as this does: a task prolongs them, and
-//! whoever drops this releases them in the background.
+//! The locks that a pessimistic transaction holds. While a `HeldLocks` value exists, a heartbeat task keeps the locks
+//! alive. Dropping the value releases the locks in the background.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::routing::spread::{Batch, OnError, Step};
 
-/// Heartbeats within the time to live of a lock.
+/// The number of heartbeats sent within one time to live of a lock.
 pub(crate) const BEATS: u32 = 3;
 
 /// The locks of one transaction.
@@ -26,16 +26,16 @@ pub(crate) struct HeldLocks {
     client: Client,
     pub(crate) start_ts: Timestamp,
     pub(crate) began: Instant,
-    /// The first key that was locked; its lock stands for the transaction.
+    /// The primary key, which is the first key that was locked.
     pub(crate) primary: Option<Bytes>,
     /// User keys that are locked.
     pub(crate) keys: BTreeSet<Bytes>,
-    /// The `for_update_ts` of each lock. The prewrite states it: if the lock is lost, a delayed request that locks in
-    /// spite of conflicts can take it again over a value that this transaction has not seen.
+    /// The `for_update_ts` of each lock, which the prewrite asks the store to verify. If a lock is lost, a delayed
+    /// request that ignores write conflicts could acquire it again on a value that this transaction has not seen.
     pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
-    /// User keys that may be locked although the transaction does not count on it.
+    /// User keys that a failed or cancelled request may have locked.
     pub(crate) doubtful: BTreeSet<Bytes>,
-    /// User keys that were written while they were not locked. A later lock does not replace their check for conflicts.
+    /// User keys that were written before they were locked. They are checked for write conflicts even if locked later.
     pub(crate) written_unlocked: BTreeSet<Bytes>,
     /// The newest timestamp with which keys were locked.
     pub(crate) for_update_ts: Timestamp,
@@ -58,12 +58,12 @@ impl HeldLocks {
         }
     }
 
-    /// The values of keys that it holds.
+    /// Reads the values of keys that the transaction has locked.
     pub(crate) async fn read(&self, keys: impl IntoIterator<Item = Bytes>) -> Result<BTreeMap<Bytes, Bytes>> {
         self.client.batch_get_at(keys, self.for_update_ts).await
     }
 
-    /// What the commit has to know of them. Without any, the transaction is an optimistic one.
+    /// Returns the lock state that the commit needs. A transaction without locks commits as an optimistic transaction.
     pub(crate) fn before_commit(&self) -> LockedBefore {
         if self.keys.is_empty() {
             return LockedBefore::default();
@@ -74,7 +74,7 @@ impl HeldLocks {
         LockedBefore { for_update_ts: self.for_update_ts, keys, granted_at }
     }
 
-    /// Begins to prolong the lock of the primary, unless that is being done.
+    /// Starts heartbeats for the primary lock, unless they are already running.
     pub(crate) fn keep_alive(&mut self) {
         let Some(primary) = self.primary.clone().filter(|_| self.heart_beat.is_none()) else { return };
         let (client, start_ts, began) = (self.client.clone(), self.start_ts, self.began);
@@ -82,20 +82,21 @@ impl HeldLocks {
         self.heart_beat = Some(tokio::spawn(beating).abort_handle());
     }
 
-    /// The transaction is committed: its locks are gone. Only a request that was given up may still be granted one.
+    /// Forgets the locks after a commit has removed them. `doubtful` is kept, because a cancelled request may still
+    /// lock.
     pub(crate) fn forget(&mut self) {
         self.keys.clear();
     }
 
-    /// Releases `keys` in the background. Locks that are taken with a later timestamp than this stay.
+    /// Releases `keys` in the background. Locks acquired after the current `for_update_ts` are not affected.
     pub(crate) fn release(&self, keys: BTreeSet<Bytes>) {
-        // Outside a runtime, as at the end of a program, they end with their time to live.
+        // Without a runtime, as at process exit, the locks are left to expire.
         if keys.is_empty() || Handle::try_current().is_err() {
             return;
         }
         let (client, start_ts, for_update_ts) = (self.client.clone(), self.start_ts, self.for_update_ts);
         let work = async move { client.release_locks(start_ts, for_update_ts, keys).await };
-        // Nobody waits for it but `drain`. What it cannot reach ends with its time to live.
+        // Only `drain` waits for this task. Locks that the task cannot release are left to expire.
         drop(self.client.inner.background.detach(work.boxed()));
     }
 }
@@ -107,27 +108,27 @@ impl Drop for HeldLocks {
         }
         let (keys, doubtful) = (std::mem::take(&mut self.keys), std::mem::take(&mut self.doubtful));
         self.release(keys);
-        // A cancelled request may have locked with a later timestamp. Its keys are released separately, because one key
-        // without write permission fails a whole request.
+        // A cancelled request may have acquired locks at a later timestamp. Its keys are released separately, because
+        // one key without write permission fails the whole request.
         self.for_update_ts = Timestamp::MAX;
         self.release(doubtful);
     }
 }
 
 impl Client {
-    /// Prolongs the lock of `primary` until it is gone, which the commit then reports.
+    /// Sends heartbeats for the lock on `primary` until the lock is gone. The commit reports a lost lock.
     pub(crate) async fn keep_primary_alive(&self, start_ts: Timestamp, primary: &Bytes, began: Instant) {
         loop {
             tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
             let advise_lock_ttl = self.options().lock_ttl_ms(0, began.elapsed());
-            // One that fails is followed by the next.
+            // A failed heartbeat is ignored, because the next one follows soon.
             if let Ok(false) = self.heart_beat(start_ts, primary, advise_lock_ttl).await {
                 return;
             }
         }
     }
 
-    /// Prolongs a transaction's life, which its primary's lock stands for. False: there is no such lock any more.
+    /// Extends the time to live of a transaction's primary lock. Returns false if the lock no longer exists.
     pub(crate) async fn heart_beat(&self, start_ts: Timestamp, primary: &Bytes, advise_lock_ttl: u64) -> Result<bool> {
         let request = kvrpcpb::TxnHeartBeatRequest {
             primary_lock: primary.clone(),
@@ -136,8 +137,8 @@ impl Client {
             ..Default::default()
         };
         let mut budget = self.budget("heartbeat");
-        let (_, answer) = self.call(Key::encode(primary).as_encoded(), &request, &mut budget).await?;
-        Ok(answer.error.is_none())
+        let (_, response) = self.call(Key::encode(primary).as_encoded(), &request, &mut budget).await?;
+        Ok(response.error.is_none())
     }
 
     /// Releases pessimistic locks up to `for_update_ts`.
@@ -156,8 +157,8 @@ impl Client {
                 for_update_ts: for_update_ts.0,
                 ..Default::default()
             };
-            let answer = self.attempt(&route, request, &mut budget).await?;
-            Ok(if answer.is_some() { Step::Done } else { Step::Again(items, budget) })
+            let response = self.attempt(&route, request, &mut budget).await?;
+            Ok(if response.is_some() { Step::Done } else { Step::Again(items, budget) })
         };
         self.spread(keys, &self.budget("release locks"), OnError::GoOn, send).await
     }

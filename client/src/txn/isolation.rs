@@ -12,8 +12,9 @@ use crate::error::Result;
 
 /// The isolation level of transactions; see [`crate::Client::with_isolation`].
 ///
-/// At every level, a transaction sees its own writes and no uncommitted writes of others. Its commit fails if another
-/// transaction has committed a key that it writes since it began, or since it took a pessimistic lock on that key.
+/// At every level, a transaction sees its own writes and no uncommitted writes of other transactions. Its commit fails
+/// if another transaction has committed one of its written keys since it began or, for a key with a pessimistic lock,
+/// since the lock was acquired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Isolation {
@@ -73,7 +74,7 @@ impl FromStr for Isolation {
 }
 
 impl Transaction {
-    /// The isolation level, which is that of the client that began it.
+    /// The isolation level, inherited from the client that began the transaction.
     pub fn isolation(&self) -> Isolation {
         self.client.isolation()
     }
@@ -81,7 +82,7 @@ impl Transaction {
     /// The timestamp of the next read.
     pub(crate) async fn read_ts(&self) -> Result<Timestamp> {
         match self.isolation() {
-            // In a box, so that the futures of the other levels do not grow.
+            // The future is boxed so that it does not enlarge reads at the other levels.
             Isolation::ReadCommitted => self.client.timestamp().boxed().await,
             Isolation::Snapshot | Isolation::Serializable => Ok(self.start_ts()),
         }

@@ -1,5 +1,5 @@
-//! A store's key error, as an error of the client. It says why a transaction must end, and what its owner can do about
-//! that.
+//! Converts a store's `KeyError` to the client's errors.
+//! The result tells the caller why the transaction was aborted.
 
 use bytes::Bytes;
 use nokv_percolator::{ShownKey, Timestamp, as_key};
@@ -9,7 +9,7 @@ use nokv_proto::kvrpcpb::write_conflict::Reason;
 
 use crate::error::AbortReason;
 
-/// Reason why a transaction cannot go on after this error.
+/// Returns the reason why `error` aborts a transaction.
 pub(crate) fn reason(error: KeyError) -> AbortReason {
     if let Some(lock) = error.locked {
         return AbortReason::Locked { key: lock.key, owner: Timestamp(lock.lock_version) };
@@ -37,16 +37,16 @@ pub(crate) fn reason(error: KeyError) -> AbortReason {
     if !error.abort.is_empty() {
         return AbortReason::RolledBack(error.abort);
     }
-    AbortReason::Refused(words(&error))
+    AbortReason::Refused(message(&error))
 }
 
-/// True if a pessimistic lock is not there any more.
+/// True if the transaction has lost a pessimistic lock.
 pub(crate) fn is_lock_lost(error: &KeyError) -> bool {
     code_of(&error.abort) == Some(ErrorCode::LockLost)
 }
 
-/// The store's message, or else the whole error.
-pub(crate) fn words(error: &KeyError) -> String {
+/// Returns the store's error message, or the debug form of the error if it has no message.
+pub(crate) fn message(error: &KeyError) -> String {
     match error {
         KeyError { abort, .. } if !abort.is_empty() => abort.clone(),
         KeyError { retryable, .. } if !retryable.is_empty() => retryable.clone(),

@@ -1,6 +1,8 @@
-//! Outcomes of transactions: of others, found while resolving locks, so that the thousandth lock of a dead one costs no
-//! further request; and of this client's own while it turns their locks into commit records, so that a read which meets
-//! one in that moment need not wait for it. An outcome never changes, so there is nothing to invalidate.
+//! A cache of transaction outcomes. An outcome never changes, so entries need no invalidation.
+//!
+//! Outcomes found during lock resolution are cached, so that further locks of the same transaction need no status
+//! request. This client's own commits are cached while their secondary keys are being committed, so that a read need
+//! not wait for those locks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +21,7 @@ pub(crate) enum TxnOutcome {
 }
 
 impl TxnOutcome {
-    /// Commit version on the wire: 0 for rolled back.
+    /// The `commit_version` field of a request: the commit timestamp, or 0 for a rollback.
     pub(crate) fn commit_version(self) -> u64 {
         match self {
             TxnOutcome::Committed(commit_ts) => commit_ts.0,
@@ -28,10 +30,10 @@ impl TxnOutcome {
     }
 }
 
-/// Known by start timestamp *and* primary: callers that bring their own timestamps may use one twice.
+/// The cache key. It includes the primary key, because callers that supply their own start timestamps may reuse one.
 type Transaction = (Timestamp, Bytes);
 
-/// The newest few thousand outcomes of others, and those of own transactions whose locks are about to go.
+/// The latest outcomes found by lock resolution, and this client's commits whose secondary keys are still locked.
 #[derive(Debug, Default)]
 pub(crate) struct KnownOutcomes {
     found: Mutex<BTreeMap<Transaction, TxnOutcome>>,
@@ -43,7 +45,7 @@ impl KnownOutcomes {
         self.finishing(start_ts, primary).or_else(|| self.found.lock().get(&(start_ts, primary.clone())).copied())
     }
 
-    /// The outcome of a transaction whose locks this client is turning into commit records.
+    /// Returns the outcome of a transaction whose secondary keys this client is currently committing.
     pub(crate) fn finishing(&self, start_ts: Timestamp, primary: &Bytes) -> Option<TxnOutcome> {
         self.finishing.lock().get(&(start_ts, primary.clone())).copied()
     }
@@ -56,8 +58,8 @@ impl KnownOutcomes {
         }
     }
 
-    /// Records that the locks of an own transaction are about to become commit records at `commit_ts`, until the guard
-    /// is dropped.
+    /// Records that this client is committing a transaction's secondary keys at `commit_ts`, until the guard is
+    /// dropped.
     pub(crate) fn finish(self: &Arc<Self>, start_ts: Timestamp, primary: Bytes, commit_ts: Timestamp) -> Finishing {
         let transaction = (start_ts, primary);
         self.finishing.lock().insert(transaction.clone(), TxnOutcome::Committed(commit_ts));
@@ -65,7 +67,7 @@ impl KnownOutcomes {
     }
 }
 
-/// An own transaction whose locks are about to go.
+/// A guard that keeps a transaction's outcome cached while its secondary keys are being committed.
 #[derive(Debug)]
 pub(crate) struct Finishing {
     outcomes: Arc<KnownOutcomes>,
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_outcome_makes_room() {
+    fn oldest_outcome_is_evicted() {
         let known = KnownOutcomes::default();
         let primary = Bytes::from_static(b"p");
         for ts in 0..=OUTCOMES_MAX as u64 {

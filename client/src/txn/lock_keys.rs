@@ -1,5 +1,5 @@
-//! Locking keys before their new values are known. A key that another transaction has locked is waited for at its
-//! store, in the order in which the waiters came, until the operation's deadline.
+//! Acquisition of pessimistic locks. If another transaction holds the lock on a key, the request waits at the store, in
+//! arrival order, until the operation's deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -23,13 +23,13 @@ use crate::routing::budget::Budget;
 use crate::routing::region_cache::contains;
 use crate::routing::spread::{Batch, Located as _, OnError, Step};
 
-/// Requests of a client that may wait for locks at once. They take places on its streams, and the commits that release
-/// those locks need some as well.
+/// The maximum number of a client's requests that wait for locks concurrently. Waiting requests occupy slots on the
+/// streams, and the commits that release those locks need slots too.
 pub(crate) const WAITERS_MAX: usize = 256;
-/// Time during which keys are locked in the plain way after a store refused `wake_up_mode`.
+/// How long the client omits `wake_up_mode` from lock requests after a store has rejected that field.
 pub(crate) const NEWEST_LOCKS_PAUSE: Duration = Duration::from_secs(60);
 
-/// A request to lock keys, and what has come of it.
+/// The parameters and the results so far of one call that locks keys.
 struct Locking {
     start_ts: Timestamp,
     primary: Bytes,
@@ -45,12 +45,12 @@ struct Found {
 }
 
 impl Client {
-    /// Locks `keys` for the transaction of `held`, all of them or none, within a deadline of their own. Returns their
-    /// newest values if asked to; absent ones are left out.
+    /// Locks `keys`, all or none, for the transaction of `held`. Each call has its own deadline. If `returns_values` is
+    /// set, returns the latest values of the keys that exist.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another transaction holds one of them up to the deadline: this one goes on, and may try
-    /// again. [`Error::Aborted`] if it would wait in a circle. [`Error::Unavailable`] at the deadline.
+    /// [`Error::Locked`] if another transaction holds a lock until the deadline; this transaction remains usable.
+    /// [`Error::Aborted`] on a deadlock. [`Error::Unavailable`] at the deadline.
     pub(crate) async fn lock_for(
         &self,
         held: &mut HeldLocks,
@@ -61,11 +61,11 @@ impl Client {
         keys.retain(|key| !held.keys.contains(key));
         let Some(first) = keys.first().cloned() else { return Ok(BTreeMap::new()) };
         if !held.doubtful.is_empty() {
-            // What an earlier failure left is being released, up to its timestamp.
-            held.for_update_ts = self.draw(budget).await?;
+            // Locks left by an earlier failure are being released up to the old timestamp, so use a newer timestamp.
+            held.for_update_ts = self.allocate_ts(budget).await?;
         }
         let is_new = held.keys.is_empty();
-        // Should the caller stop waiting, the locks are still known, and the next request begins anew.
+        // Record the keys first, so that their locks are released even if the caller is cancelled.
         held.doubtful.extend(keys.iter().cloned());
         let primary = held.primary.take().filter(|_| !is_new).unwrap_or(first);
         held.primary = Some(primary.clone());
@@ -88,7 +88,7 @@ impl Client {
             held.release(keys);
             return Err(error);
         }
-        // Key by key: `append` and `retain` would go through all that the transaction holds.
+        // Move the keys one by one, because `append` and `retain` would visit every key that the transaction holds.
         for key in keys {
             held.doubtful.remove(&key);
             held.keys.insert(key);
@@ -98,7 +98,8 @@ impl Client {
         Ok(values)
     }
 
-    /// The primary's region comes first, if the primary is new: without its lock, others would release the rest.
+    /// Locks `keys`. A new primary key is locked first, because other clients release locks whose primary lock is
+    /// missing.
     async fn lock_located(
         &self,
         locking: &Locking,
@@ -118,8 +119,8 @@ impl Client {
         if !needs_beats {
             return rest.await;
         }
-        // Unlike those of `HeldLocks::keep_alive`, these end with the call: after a failure or a cancellation, the next
-        // call chooses another primary.
+        // Unlike the heartbeats of `HeldLocks::keep_alive`, these stop when the call ends. After a failure or a
+        // cancellation, the next call chooses another primary key.
         let beats = Box::pin(self.keep_primary_alive(locking.start_ts, &locking.primary, locking.began));
         match select(rest, beats).await {
             Either::Left((outcome, _)) => outcome,
@@ -133,38 +134,39 @@ impl Client {
         // The first request does not wait, so that waiters never fill the streams.
         let mut wait = None;
         loop {
-            // Its time counts from the grant, however long it was waited for.
+            // The time to live must cover the time that the request may wait at the store.
             let ttl_ms =
                 self.inner.options.lock_ttl_ms(0, locking.began.elapsed() + self.inner.options.request_timeout);
             let wait_timeout = wait.as_ref().map_or(-1, |_| wait_timeout(self.inner.options.request_timeout));
             let mut request = locking.request(&items, for_update_ts, ttl_ms, wait_timeout);
-            // One key is locked as it is by then: nobody who has waited goes back to the end of the queue.
+            // A single key is locked at its latest version despite write conflicts, so that a waiter need not queue
+            // again.
             let takes_newest = items.len() == 1 && !self.inner.newest_locks_pause.is_on();
             request.wake_up_mode = takes_newest.into();
             let asked = Instant::now();
-            let answer = self.attempt(&route, request, &mut budget).await;
+            let response = self.attempt(&route, request, &mut budget).await;
             if wait.is_some() {
                 self.inner.shared.counters.waited_for_lock(asked.elapsed());
             }
-            let answer = match answer {
+            let response = match response {
                 Err(Error::Refused { reason, .. }) if takes_newest && released::lacks_wake_up_mode(&reason) => {
                     self.inner.newest_locks_pause.begin();
                     continue;
                 }
-                answer => answer?,
+                response => response?,
             };
-            let Some(answer) = answer else { return Ok(Step::Again(items, budget)) };
-            let Some(answer) = self.admit(answer).await? else { return Ok(Step::Again(items, budget)) };
-            if answer.errors.is_empty() {
+            let Some(response) = response else { return Ok(Step::Again(items, budget)) };
+            let Some(response) = self.admit(response).await? else { return Ok(Step::Again(items, budget)) };
+            if response.errors.is_empty() {
                 if !self.inner.newest_locks_pause.is_on() {
-                    let conflict = answer.results.first().map_or(0, |result| result.locked_with_conflict_ts);
+                    let conflict = response.results.first().map_or(0, |result| result.locked_with_conflict_ts);
                     let granted_at = for_update_ts.max(Timestamp(conflict));
                     locking.found.lock().granted_at.extend(items.iter().map(|key| (key.user.clone(), granted_at)));
                 }
-                locking.note(items, answer)?;
+                locking.note(items, response)?;
                 return Ok(Step::Done);
             }
-            let locks = self.locks_or_conflict(locking, answer.errors, &mut budget).await?;
+            let locks = self.locks_or_conflict(locking, response.errors, &mut budget).await?;
             if locks.is_empty() {
                 return Ok(Step::Again(items, budget));
             }
@@ -175,14 +177,15 @@ impl Client {
                 self.resolve(locks, &mut budget).await?;
                 return Ok(Step::Again(items, budget));
             }
-            wait = Some(self.place_to_wait(&mut budget).await?);
+            wait = Some(self.acquire_wait_permit(&mut budget).await?);
         }
     }
 
-    /// The locks among the errors of a request. None if it was too early: then it is repeated with a newer timestamp.
+    /// Returns the locks among a request's errors. After a write conflict, advances `for_update_ts` and returns an
+    /// empty list, and the caller retries.
     ///
     /// # Errors
-    /// [`Error::Aborted`] for everything else.
+    /// [`Error::Aborted`] for any other error.
     async fn locks_or_conflict(
         &self,
         locking: &Locking,
@@ -198,11 +201,11 @@ impl Client {
             }
             if let Some(deadlock) = error.deadlock {
                 self.inner.shared.counters.conflicted();
-                return Err(Error::Aborted { start_ts, reason: AbortReason::Refused(in_circle(&deadlock)) });
+                return Err(Error::Aborted { start_ts, reason: AbortReason::Refused(describe_deadlock(&deadlock)) });
             }
             match &error.conflict {
                 Some(conflict) if conflict.conflict_ts != start_ts.0 => {
-                    let newer = self.draw_from(Timestamp(conflict.conflict_commit_ts), 1, budget).await?;
+                    let newer = self.allocate_ts_from(Timestamp(conflict.conflict_commit_ts), 1, budget).await?;
                     let mut found = locking.found.lock();
                     found.for_update_ts = found.for_update_ts.max(newer);
                     return Ok(Vec::new());
@@ -215,7 +218,7 @@ impl Client {
 
     /// # Errors
     /// [`Error::Unavailable`] at the deadline.
-    async fn place_to_wait(&self, budget: &mut Budget) -> Result<tokio::sync::SemaphorePermit<'_>> {
+    async fn acquire_wait_permit(&self, budget: &mut Budget) -> Result<tokio::sync::SemaphorePermit<'_>> {
         let waiters: &Semaphore = &self.inner.lock_waiters;
         match tokio::time::timeout(budget.remaining(), waiters.acquire()).await {
             Ok(Ok(place)) => Ok(place),
@@ -250,9 +253,9 @@ impl Locking {
     }
 
     /// # Errors
-    /// [`Error::Protocol`] if there is not a value for each key.
-    fn note(&self, mut keys: Vec<LocatedKey>, answer: kvrpcpb::PessimisticLockResponse) -> Result<()> {
-        if let ([result], Some(key)) = (&answer.results[..], keys.pop_if(|_| answer.results.len() == 1)) {
+    /// [`Error::Protocol`] if the response does not have one value for each key.
+    fn note(&self, mut keys: Vec<LocatedKey>, response: kvrpcpb::PessimisticLockResponse) -> Result<()> {
+        if let ([result], Some(key)) = (&response.results[..], keys.pop_if(|_| response.results.len() == 1)) {
             let mut found = self.found.lock();
             found.for_update_ts = found.for_update_ts.max(Timestamp(result.locked_with_conflict_ts));
             if result.existence {
@@ -263,22 +266,22 @@ impl Locking {
         if !self.returns_values {
             return Ok(());
         }
-        if answer.values.len() != keys.len() || answer.not_founds.len() != keys.len() {
-            return Err(Error::Protocol(format!("{} values for {} locked keys", answer.values.len(), keys.len())));
+        if response.values.len() != keys.len() || response.not_founds.len() != keys.len() {
+            return Err(Error::Protocol(format!("{} values for {} locked keys", response.values.len(), keys.len())));
         }
-        let pairs = keys.into_iter().zip(answer.values).zip(answer.not_founds);
+        let pairs = keys.into_iter().zip(response.values).zip(response.not_founds);
         let there = pairs.filter(|(_, not_found)| !not_found).map(|((key, value), _)| (key.user, value));
         self.found.lock().values.extend(there);
         Ok(())
     }
 }
 
-/// The longest that a request waits in the queue of a key: less than the time after which its answer is given up.
+/// How long a request may wait for a lock at the store, in milliseconds. It is shorter than the request timeout.
 fn wait_timeout(request_timeout: Duration) -> i64 {
     i64::try_from((request_timeout / 2).as_millis()).unwrap_or(i64::MAX).max(1)
 }
 
-fn in_circle(deadlock: &kvrpcpb::Deadlock) -> String {
+fn describe_deadlock(deadlock: &kvrpcpb::Deadlock) -> String {
     let waits = deadlock.wait_chain.iter().map(|wait| format!("{} for {}", wait.txn, wait.wait_for_txn));
     let waits: Vec<String> = waits.collect();
     format!(

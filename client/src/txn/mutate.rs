@@ -1,5 +1,6 @@
-//! Transactions whose caller brings both timestamps. Each store reports how far it had read the keys when it locked
-//! them, and the caller's commit timestamp is kept if it lies above all of that (`docs/design/commit-order.md`).
+//! Transactions whose caller supplies both timestamps. In its prewrite response, each store reports the lowest commit
+//! timestamp that is above all earlier reads of the keys. The caller's commit timestamp is used if it is safe on every
+//! store (`docs/design/commit-order.md`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,19 +15,19 @@ use super::two_phase::{CommitTs, LockedBefore, TwoPhase};
 use crate::client::Client;
 use crate::error::{InvalidInput, Result};
 
-/// `Context.request_source` of the prewrites and the primary's commit of [`Client::mutate`]. Part of the protocol: the
-/// store returns the lowest safe commit timestamp in `PrewriteResponse.one_pc_commit_ts`, which is otherwise 0 in two
-/// phases, and the actual one in `CommitResponse.commit_version`.
+/// The `Context.request_source` of the prewrites and the primary's commit in [`Client::mutate`]. The value is part of
+/// the protocol. It makes the store return the lowest safe commit timestamp in `PrewriteResponse.one_pc_commit_ts`,
+/// which is otherwise 0 in two-phase commit, and the actual commit timestamp in `CommitResponse.commit_version`.
 pub const MUTATE_SOURCE: &str = "nokv_mutate";
 
-/// Timestamps of which [`ReadTags`] knows the reads before them.
+/// The number of recent timestamps that [`ReadTags`] remembers.
 const REMEMBERED_MAX: usize = 256;
 
-/// Orders this client's reads of the newest version with the timestamps that it returns to its program. A store cannot
-/// tell by itself that such a read came before a commit timestamp, and would commit later than asked.
+/// Tags that order this client's reads of the latest version relative to the timestamps that it allocates. Without a
+/// tag, a store cannot tell that such a read preceded a commit timestamp, and would commit later than requested.
 #[derive(Debug)]
 pub(crate) struct ReadTags {
-    /// Begins at a random number, and counts the requests for a timestamp.
+    /// The current tag. It starts at a random number and is incremented for each timestamp request.
     current: AtomicU64,
     /// Recent timestamps, each with the last tag of the reads that began before it was allocated.
     recent: Mutex<VecDeque<(Timestamp, u64)>>,
@@ -34,7 +35,8 @@ pub(crate) struct ReadTags {
 
 impl ReadTags {
     pub(crate) fn new() -> Self {
-        // Not from the options' seed, which several clients may share. All tags have one size on the wire.
+        // The options' seed is not used, because several clients may share it. The high bit gives all tags the same
+        // encoded size.
         Self { current: AtomicU64::new(1 << 62 | rand::random::<u64>() >> 3), recent: Mutex::default() }
     }
 
@@ -44,7 +46,7 @@ impl ReadTags {
         (version == Timestamp::MAX).then(tagged)
     }
 
-    /// Ends the current tag and returns it. To be called before a timestamp is requested.
+    /// Advances to the next tag and returns the previous tag. Call this before requesting a timestamp.
     pub(crate) fn advance(&self) -> u64 {
         self.current.fetch_add(1, Ordering::SeqCst)
     }
@@ -75,10 +77,11 @@ impl Client {
     /// Commits `mutations` in one transaction, with timestamps that the caller has taken from [`Client::timestamp`].
     /// The locks expire `ttl_ms` milliseconds after the physical part of `start_ts`.
     ///
-    /// `commit_ts` is a lower bound. If a reader, a backup or a change feed may have passed it on one of the keys, the
-    /// transaction commits at a new timestamp, which [`Client::mutate_with_version`] returns.
+    /// `commit_ts` is a lower bound. If a reader, a backup or a change feed may already have read one of the keys at or
+    /// above it, the transaction commits at a new timestamp, which [`Client::mutate_with_version`] returns.
     ///
-    /// Small counters such as 100 and 150 are used exactly as given, and the program must order them itself.
+    /// Small counter values such as 100 and 150 are used exactly as given. The application is responsible for their
+    /// order.
     ///
     /// # Errors
     /// As [`Client::two_phase_commit`].
@@ -113,7 +116,7 @@ impl Client {
         let commit_ts = if start_ts.is_counter() {
             CommitTs::Given(commit_ts)
         } else {
-            CommitTs::AtLeast { asked: commit_ts, read_tag: self.inner.read_tags.before(commit_ts) }
+            CommitTs::AtLeast { requested: commit_ts, read_tag: self.inner.read_tags.before(commit_ts) }
         };
         let (locked, reads, is_blind, may_be_repeated) = (LockedBefore::default(), None, false, true);
         let transaction =
@@ -121,7 +124,8 @@ impl Client {
         self.run_protocol(transaction, self.budget("commit")).await
     }
 
-    /// Makes a transaction commit at `min_commit_ts` or later. False if its primary is not locked. For stores.
+    /// Makes a transaction commit at `min_commit_ts` or later. Returns false if its primary key is not locked. Stores
+    /// use this method.
     #[doc(hidden)]
     pub async fn push_primary(&self, start_ts: Timestamp, primary: &Bytes, min_commit_ts: Timestamp) -> Result<bool> {
         let (primary_lock, start_version, min_commit_ts) = (primary.clone(), start_ts.0, min_commit_ts.0);
@@ -130,7 +134,7 @@ impl Client {
         Ok(response.error.is_none())
     }
 
-    /// The status of a transaction, which is neither pushed nor rolled back by asking. For stores.
+    /// Returns the status of a transaction without pushing it or rolling it back. Stores use this method.
     #[doc(hidden)]
     pub async fn primary_status(&self, start_ts: Timestamp, primary: &Bytes) -> Result<CheckTxnStatusResponse> {
         let request = CheckTxnStatusRequest { primary_key: primary.clone(), lock_ts: start_ts.0, ..Default::default() };

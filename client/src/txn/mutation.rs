@@ -1,5 +1,5 @@
-//! The user's writes, and their form on the way to the stores. Keys are encoded once, when a mutation is located in its
-//! region, and never again.
+//! The mutations of a transaction, and their form in requests.
+//! Each key is encoded once, for routing, and the encoding is kept with the mutation.
 
 use bytes::Bytes;
 use nokv_percolator::{Key, OwnWrite, OwnWrites};
@@ -12,7 +12,7 @@ use crate::routing::spread::Located;
 pub struct Mutation {
     /// The user key.
     pub key: Bytes,
-    /// Its change.
+    /// The change to the key.
     pub write: Write,
 }
 
@@ -23,8 +23,8 @@ pub enum Write {
     Put(Bytes),
     /// Deletes the key.
     Delete,
-    /// Leaves the key unchanged, but conflicts with any other write of it between this transaction's start and end. Use
-    /// it to validate at commit a read that a decision depends on.
+    /// Leaves the key unchanged, but conflicts with any other write of the key between this transaction's start and
+    /// commit. Use it to check at commit that a key that was read has not changed.
     Lock,
 }
 

@@ -1,8 +1,9 @@
-//! Transactions that choose their own commit timestamp: in one phase, where one request to one region has all of them,
-//! or by async commit, where they are committed as soon as all their keys are locked. Both spare the second phase and
-//! its log entry, and are the default; a store that cannot grant it says so, and the transaction commits in two phases.
+//! One-phase commit and async commit, in which the stores choose the commit timestamp. One-phase commit applies if all
+//! mutations fit in one request to one region. With async commit, a transaction is committed as soon as all its keys
+//! are locked. Both are enabled by default, and spare the caller the wait for the second phase. If a store declines,
+//! the transaction falls back to two-phase commit.
 //!
-//! A prewrite that may commit makes its error harder to interpret: see [`Client::determine_outcome`].
+//! Such a prewrite may commit the transaction even though the client sees an error. See [`Client::determine_outcome`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,40 +23,40 @@ use crate::options::Options;
 use crate::routing::budget::Budget;
 use crate::routing::spread::Located as _;
 
-/// Maximum lead of a store's choice over the oracle. It chooses just above the newest snapshot that it has read, so a
-/// larger one means that a client reads at timestamps that the oracle never returned.
+/// How far a commit timestamp chosen by a store may be ahead of the oracle. A store chooses a timestamp just above its
+/// latest read, so a larger lead means that some client reads at timestamps that the oracle never allocated.
 const AHEAD_MAX_MS: u64 = 2_000;
-/// Time during which transactions commit in two phases after a store could not let one choose.
+/// How long the client uses two-phase commit after a store has declined one-phase or async commit.
 pub(crate) const OWN_TIMESTAMP_PAUSE: Duration = Duration::from_secs(1);
 
-/// Request of a transaction to choose its own commit timestamp.
+/// The parameters with which a transaction requests one-phase or async commit.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnTimestamp {
-    /// Lower bound of the commit timestamp: drawn when its commit began, so that every earlier read or commit is before
-    /// it.
+    /// The lower bound of the commit timestamp. It is allocated when the commit begins, so it is above every earlier
+    /// read and commit.
     pub(crate) floor: Timestamp,
     /// Upper bound of the commit timestamp.
     pub(crate) ceiling: Timestamp,
-    /// True for one phase, where a request has all its keys.
+    /// True if one-phase commit is requested when one request holds all keys.
     pub(crate) one_phase: bool,
-    /// All its keys but the primary, for async commit otherwise.
+    /// The secondary keys, if async commit may be used.
     pub(crate) secondaries: Option<Vec<Bytes>>,
 }
 
 impl OwnTimestamp {
-    /// True if a deadline has lowered the ceiling. A store may refuse this request and still grant others.
+    /// True if the deadline has lowered the upper bound. A store that declines this request may still accept others.
     pub(crate) fn is_narrow(&self) -> bool {
         self.ceiling < self.floor.later(AHEAD_MAX_MS)
     }
 }
 
-/// The newest commit timestamp that a store chose for this client. Every later transaction begins above it.
+/// The latest commit timestamp that a store has chosen for this client. Later transactions must not start below it.
 #[derive(Debug, Default)]
 pub(crate) struct NewestCommit(Mutex<Position>);
 
 impl NewestCommit {
-    /// A commit that a later history has kept is at most this far ahead of the oracle: a store that cannot reach it
-    /// accepts reads up to 10 seconds ahead.
+    /// How far a commit that survived a change of history can be ahead of the oracle. A store that cannot reach the
+    /// oracle accepts reads up to 10 seconds ahead.
     const AHEAD_MS_MAX: u64 = 11_000;
 
     pub(crate) fn note(&self, history: u64, commit_ts: Timestamp) {
@@ -69,7 +70,8 @@ impl NewestCommit {
         Timestamp(self.0.lock().timestamp)
     }
 
-    /// Forgets a commit that was lost together with the oracle's clock, as after a start from old disks.
+    /// Discards the timestamp if the cluster has lost that commit and its clock has gone back, as after a restart from
+    /// old disks.
     pub(crate) fn forget_if_lost(&self, history: u64, now: Timestamp) {
         let mut newest = self.0.lock();
         if newest.history != history && newest.timestamp > now.later(Self::AHEAD_MS_MAX).0 {
@@ -79,13 +81,14 @@ impl NewestCommit {
 }
 
 impl Client {
-    /// True if a transaction begun now may choose its own commit timestamp.
-    pub(crate) fn may_choose(&self) -> bool {
+    /// True if a transaction may currently request one-phase or async commit.
+    pub(crate) fn stores_may_choose_ts(&self) -> bool {
         let Options { one_phase_commit, async_commit, .. } = self.inner.options;
         (one_phase_commit || async_commit) && !self.inner.own_timestamp_pause.is_on()
     }
 
-    /// The request of the transaction, if it may choose. `floor` is drawn unless the caller has one.
+    /// Returns the parameters for one-phase or async commit, or `None` if the transaction must use two phases.
+    /// Allocates the lower bound of the commit timestamp unless the transaction has one.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if there is no timestamp by the deadline.
@@ -94,10 +97,10 @@ impl Client {
         transaction: &TwoPhase,
         budget: &mut Budget,
     ) -> Result<Option<OwnTimestamp>> {
-        let CommitTs::Drawn { floor } = transaction.commit_ts else { return Ok(None) };
+        let CommitTs::Allocated { floor } = transaction.commit_ts else { return Ok(None) };
         let reads = transaction.reads.as_deref();
         // Reads are validated between the two phases.
-        if !self.may_choose() || reads.is_some_and(ReadSet::has_reads) {
+        if !self.stores_may_choose_ts() || reads.is_some_and(ReadSet::has_reads) {
             return Ok(None);
         }
         let options = &self.inner.options;
@@ -112,10 +115,10 @@ impl Client {
         }
         let floor = match floor {
             Some(floor) => floor,
-            None => self.draw(budget).await?,
+            None => self.allocate_ts(budget).await?,
         };
-        // A delayed blind write commits above every record below its ceiling. So the clock must have passed that by the
-        // deadline, after which a later write has to be final.
+        // A delayed blind write can commit above any version below its upper bound. The clock must pass that bound
+        // before the deadline, so that the delayed write cannot overwrite a write made after the deadline.
         let half_left_ms = u64::try_from(budget.remaining().as_millis() / 2).unwrap_or(u64::MAX);
         let ceiling = floor.later(if transaction.is_blind { half_left_ms.min(AHEAD_MAX_MS) } else { AHEAD_MAX_MS });
         let own = OwnTimestamp { floor, ceiling, one_phase: options.one_phase_commit, secondaries };
@@ -123,15 +126,16 @@ impl Client {
         Ok((!may_expire).then_some(own))
     }
 
-    /// Determines the outcome of a transaction that may have been committed by a prewrite, although `error` came back;
-    /// decides it, if nothing else has. `touched` are the keys that may be locked.
+    /// Determines the outcome after a one-phase or async-commit prewrite has failed with `error`, and forces an outcome
+    /// if the transaction is undecided. `touched` holds the keys that may be locked.
     ///
-    /// It is certainly not committed if a key of it was never sent, or was refused for ever: another transaction has
-    /// committed it, or it bears the rollback mark. A key that another transaction holds locked may still be prewritten
-    /// by a request that is on its way, and so may a blind write that has met a write conflict.
+    /// The transaction cannot have committed if some key was never sent or was rejected permanently, by a write
+    /// conflict or a rollback record. Other rejections are temporary: a request still in flight may yet prewrite a key
+    /// that another transaction has locked, or a blind write that had a write conflict.
     ///
     /// # Errors
-    /// `error` if it is rolled back; [`Error::Undetermined`] if that cannot be determined before the deadline.
+    /// `error` if the transaction is rolled back; [`Error::Undetermined`] if the outcome is still unknown at the
+    /// deadline.
     pub(crate) async fn determine_outcome(
         &self,
         transaction: &TwoPhase,
@@ -139,12 +143,12 @@ impl Client {
         error: Error,
         budget: &mut Budget,
     ) -> Result<Timestamp> {
-        let refused_for_ever = match error {
+        let is_rejected_permanently = match error {
             Error::Aborted { reason: AbortReason::Conflict { .. }, .. } => !transaction.is_blind,
             _ => matches!(error, Error::Aborted { reason: AbortReason::RolledBack(_), .. }),
         };
         let is_complete = |mutation: &LocatedMutation| touched.contains(&mutation.key.user);
-        if refused_for_ever || !transaction.mutations.iter().all(is_complete) {
+        if is_rejected_permanently || !transaction.mutations.iter().all(is_complete) {
             self.clean_up(transaction, touched).await;
             return Err(error);
         }

@@ -1,5 +1,5 @@
-//! Pessimistic transactions: keys are locked when they are read for a change, so that whoever comes later waits instead
-//! of failing at its commit. What is written without a lock is checked then, as in any other transaction.
+//! Pessimistic transactions lock keys when they read them for update, so that a later writer waits instead of failing
+//! at commit. Keys written without a lock are checked for conflicts at commit, as in an optimistic transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,9 +32,9 @@ impl Client {
         Ok(transaction)
     }
 
-    /// Commits a transaction that may hold locks. `first` is the primary if it holds none.
+    /// Commits a pessimistic transaction. If it holds no locks, `first` is the primary key.
     ///
-    /// Keys that it only locked are part of the commit: a lock that was lost meanwhile shows there.
+    /// Keys that were locked but not written are prewritten too, so that the commit detects a lost lock.
     pub(crate) async fn commit_locked(
         &self,
         mut held: HeldLocks,
@@ -47,7 +47,7 @@ impl Client {
             let read_bytes = reads.as_deref().map_or(0, ReadSet::validation_bytes);
             let (elapsed, locked) = (held.began.elapsed(), held.before_commit());
             let begun = Begun { elapsed, locked, reads, ..Begun::at(start_ts) };
-            // The primary of a first lock request that failed is no key of the transaction.
+            // If the first lock request failed, its primary key is not part of the transaction.
             let primary = held.primary.clone().filter(|_| !held.keys.is_empty()).unwrap_or(first);
             let budget = client.commit_budget(mutations.iter().map(Mutation::bytes).sum::<usize>() + read_bytes);
             let outcome = client.commit_mutations(&primary, mutations, begun, budget).await;
@@ -56,7 +56,7 @@ impl Client {
             }
             outcome
         };
-        self.to_its_end(start_ts, work.boxed()).await
+        self.run_detached(start_ts, work.boxed()).await
     }
 }
 
@@ -93,7 +93,7 @@ impl Transaction {
         let known: Vec<Bytes> = keys.iter().filter(is_held).cloned().collect();
         let mut values = self.lock(&keys, true).await?;
         if let Some(held) = &self.held {
-            // Nobody else has changed these since they were locked.
+            // No other transaction can have changed these keys since they were locked.
             values.append(&mut held.read(known).await?);
         } else {
             return self.batch_get(keys).await;
@@ -108,7 +108,7 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Locks `keys`, all or none, until the transaction ends. An optimistic transaction only notes them, as
+    /// Locks `keys`, all or none, until the transaction ends. An optimistic transaction only records the keys, as
     /// [`Transaction::lock_key`] does.
     ///
     /// # Errors
@@ -118,7 +118,7 @@ impl Transaction {
         self.lock(&keys, false).await.map(drop)
     }
 
-    /// Locks what is not locked yet; its values if asked for.
+    /// Locks the keys that are not locked yet, and returns their values if `returns_values` is set.
     async fn lock(&mut self, keys: &BTreeSet<Bytes>, returns_values: bool) -> Result<BTreeMap<Bytes, Bytes>> {
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.writes.contains_key(key)).collect();
         self.check_locks(&new)?;
@@ -126,7 +126,7 @@ impl Transaction {
             Some(held) => self.client.lock_for(held, keys.clone(), returns_values).await?,
             None => BTreeMap::new(),
         };
-        // Only now: the keys of a call that fails or is cancelled are not committed.
+        // Record the keys only after success, so that the commit excludes the keys of a failed or cancelled call.
         new.iter().try_for_each(|key| self.lock_key(key))?;
         Ok(values)
     }

@@ -1,5 +1,5 @@
-//! Phase one: locks every key and stores its value, in all regions at once.
-//! Keeps account of the keys that a store may have locked, so that exactly those are cleaned up after a failure.
+//! Prewrite, the first phase of a commit: locks every key and stores its value, in all regions concurrently. The client
+//! tracks the keys that a store may have locked, so that it can roll back exactly those keys after a failure.
 
 use std::collections::BTreeSet;
 
@@ -25,42 +25,44 @@ pub(crate) struct Prewritten {
     pub(crate) outcome: Result<()>,
     /// User keys that are locked, or may be.
     pub(crate) keys: BTreeSet<Bytes>,
-    /// Commit timestamp, if the prewrites decided that.
+    /// The commit timestamp, if the prewrites have committed the transaction.
     pub(crate) decided: Option<Timestamp>,
-    /// True if any of them was asked to decide that.
+    /// True if any prewrite requested one-phase or async commit.
     pub(crate) could_decide: bool,
-    /// Lower bound of the commit timestamp: the largest `min_commit_ts` of its locks. Readers below it were let past
-    /// them. For [`CommitTs::AtLeast`], the lowest one that all stores report as safe; zero if one does not know.
+    /// The lower bound of the commit timestamp: the largest `min_commit_ts` of the locks. Reads below it have ignored
+    /// the locks. For [`CommitTs::AtLeast`], it is the lowest timestamp that all stores report as safe, or zero if a
+    /// store reports none.
     pub(crate) bound: Timestamp,
 }
 
 /// Responses of the stores so far.
 #[derive(Debug, Default)]
-struct Answers {
+struct Responses {
     /// Keys that are locked, or may be.
     touched: BTreeSet<Bytes>,
     /// Commit timestamp, if a store reports the transaction as committed.
     committed: Option<Timestamp>,
-    /// The largest bound of its locks.
+    /// The largest lower bound of the commit timestamp that a store has returned.
     bound: Timestamp,
-    /// True if a region's locks are not of async commit.
+    /// True if some region wrote ordinary locks, so that the transaction needs a second phase.
     two_phases: bool,
-    /// True if a store did not report how far it has read the keys of a `mutate`.
+    /// True if a store did not report the lowest safe commit timestamp for a `mutate`.
     is_bound_unknown: bool,
-    /// True if a store was asked for more than locks.
+    /// True if any prewrite requested one-phase or async commit.
     could_decide: bool,
 }
 
-impl Answers {
-    /// Commit timestamp, if that is decided once all have responded.
+impl Responses {
+    /// Returns the commit timestamp if the prewrites have committed the transaction. Valid after all stores have
+    /// responded.
     fn decided(&self) -> Option<Timestamp> {
         self.committed.or((!self.two_phases).then_some(self.bound))
     }
 
-    /// Takes a successful response to a prewrite of `mutate`: see [`super::mutate::MUTATE_SOURCE`].
-    fn take_safe_bound(&mut self, response: &kvrpcpb::PrewriteResponse) {
+    /// Records a successful response to a prewrite of `mutate`. See [`super::mutate::MUTATE_SOURCE`].
+    fn record_safe_bound(&mut self, response: &kvrpcpb::PrewriteResponse) {
         if response.min_commit_ts > 0 {
-            // The program repeats a call that has committed.
+            // The application is repeating a call that has already committed.
             self.committed = Some(Timestamp(response.min_commit_ts));
         }
         self.two_phases = true;
@@ -77,36 +79,37 @@ impl Answers {
 }
 
 impl Client {
-    /// Prewrites all of a transaction. On success every key of it is locked.
+    /// Prewrites all mutations of a transaction. On success, every key is locked or already committed.
     ///
-    /// Errors (in the outcome): [`Error::Aborted`] for conflicts and for locks whose owners live on,
-    /// [`Error::Unavailable`] at the deadline. Either way no commit was asked for, unless the transaction was to choose
-    /// its `own` timestamp: then it may be committed if all its keys may be locked.
+    /// The outcome is [`Error::Aborted`] after a write conflict or a lock wait timeout, and [`Error::Unavailable`] at
+    /// the deadline. The transaction is then not committed, unless `own` requested one-phase or async commit and every
+    /// key may have been locked.
     pub(crate) async fn prewrite(
         &self,
         transaction: &TwoPhase,
         own: Option<&OwnTimestamp>,
         budget: &Budget,
     ) -> Prewritten {
-        let answers = Mutex::new(Answers::default());
-        let outcome = self.prewrite_in_stages(transaction, own, budget, &answers).await;
-        let answers = answers.into_inner();
-        let decided = outcome.as_ref().ok().and_then(|()| answers.decided());
-        let Answers { touched: keys, could_decide, bound, is_bound_unknown, .. } = answers;
+        let responses = Mutex::new(Responses::default());
+        let outcome = self.prewrite_in_stages(transaction, own, budget, &responses).await;
+        let responses = responses.into_inner();
+        let decided = outcome.as_ref().ok().and_then(|()| responses.decided());
+        let Responses { touched: keys, could_decide, bound, is_bound_unknown, .. } = responses;
         let bound = if is_bound_unknown { Timestamp::ZERO } else { bound };
         Prewritten { outcome, keys, decided, could_decide, bound }
     }
 
-    /// A call that may be repeated sends the batch of its primary first, and the others if that succeeds: if other
-    /// values are committed with its start timestamp, further locks would commit too.
+    /// Sends the prewrites. If the call may be a repetition, the primary's batch must succeed before the others are
+    /// sent: an earlier call may have committed other values with this start timestamp, and new locks would then commit
+    /// too.
     async fn prewrite_in_stages(
         &self,
         transaction: &TwoPhase,
         own: Option<&OwnTimestamp>,
         budget: &Budget,
-        answers: &Mutex<Answers>,
+        responses: &Mutex<Responses>,
     ) -> Result<()> {
-        let send = |batch| self.prewrite_batch(transaction, own, batch, answers);
+        let send = |batch| self.prewrite_batch(transaction, own, batch, responses);
         if !transaction.may_be_repeated {
             return self.spread(transaction.mutations.clone(), budget, OnError::Stop, send).await;
         }
@@ -127,7 +130,7 @@ impl Client {
         transaction: &TwoPhase,
         own: Option<&OwnTimestamp>,
         batch: Batch<LocatedMutation>,
-        answers: &Mutex<Answers>,
+        responses: &Mutex<Responses>,
     ) -> Result<Step<LocatedMutation>> {
         let Batch { route, items, mut budget } = batch;
         let request = prewrite_request(transaction, own, &items);
@@ -135,65 +138,67 @@ impl Client {
         let (one_phase, asynchronous, is_blind) =
             (request.try_one_pc, request.use_async_commit, request.nokv_blind_write);
         {
-            let mut answers = answers.lock();
-            answers.touched.extend(items.iter().map(|item| item.key.user.clone()));
-            answers.could_decide |= one_phase || asynchronous;
+            let mut responses = responses.lock();
+            responses.touched.extend(items.iter().map(|item| item.key.user.clone()));
+            responses.could_decide |= one_phase || asynchronous;
         }
-        let mut answer = self.attempt(&route, request, &mut budget).await;
+        let mut response = self.attempt(&route, request, &mut budget).await;
         if is_constrained
-            && matches!(&answer, Err(Error::Refused { reason, .. }) if released::lacks_lock_constraints(reason))
+            && matches!(&response, Err(Error::Refused { reason, .. }) if released::lacks_lock_constraints(reason))
         {
-            // Without constraints, locks are safe only if they are not granted in spite of conflicts.
+            // The store does not support `for_update_ts` constraints. Without them, a lock is safe only if it was not
+            // granted despite a write conflict, so stop requesting such locks.
             self.inner.newest_locks_pause.begin();
             let mut request = prewrite_request(transaction, own, &items);
             request.for_update_ts_constraints.clear();
-            answer = self.attempt(&route, request, &mut budget).await;
+            response = self.attempt(&route, request, &mut budget).await;
         }
-        let answer = match answer {
-            Ok(Some(answer)) => answer,
+        let response = match response {
+            Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),
             Err(error) => {
                 if matches!(error, Error::Refused { .. }) && !budget.may_have_run() {
-                    // Nothing was done: the transaction cannot have been committed.
-                    answers.lock().forget(&items);
+                    // No attempt was executed, so these keys are not locked and the transaction cannot have committed.
+                    responses.lock().forget(&items);
                 }
                 return Err(error);
             }
         };
-        if answer.errors.is_empty() {
-            let mut answers = answers.lock();
+        if response.errors.is_empty() {
+            let mut responses = responses.lock();
             if matches!(transaction.commit_ts, CommitTs::AtLeast { .. }) {
-                answers.take_safe_bound(&answer);
-            } else if answer.one_pc_commit_ts > 0 {
-                answers.committed = Some(Timestamp(answer.one_pc_commit_ts));
+                responses.record_safe_bound(&response);
+            } else if response.one_pc_commit_ts > 0 {
+                responses.committed = Some(Timestamp(response.one_pc_commit_ts));
                 if one_phase {
-                    // Its keys were never locked.
-                    answers.forget(&items);
+                    // One-phase commit leaves no locks.
+                    responses.forget(&items);
                 }
-            } else if answer.min_commit_ts > 0 {
-                answers.bound = answers.bound.max(Timestamp(answer.min_commit_ts));
+            } else if response.min_commit_ts > 0 {
+                responses.bound = responses.bound.max(Timestamp(response.min_commit_ts));
             } else {
-                answers.two_phases = true;
+                responses.two_phases = true;
             }
             return Ok(Step::Done);
         }
-        // A refused prewrite writes nothing at all, and there was no other. But what another transaction's lock has
-        // refused could be granted later to a request that went astray, and where prewrites commit, that would count.
-        // The same is true of a pessimistic lock that was lost, and of any refusal of a blind write.
-        let passes = |error: &kvrpcpb::KeyError| error.locked.is_some() || key_error::is_lock_lost(error);
-        let for_now = is_blind || (one_phase || asynchronous) && answer.errors.iter().any(passes);
-        if !budget.may_have_run() && !for_now {
-            answers.lock().forget(&items);
+        // A rejected prewrite writes nothing, so the keys are unlocked unless an earlier attempt may have run. Some
+        // rejections are temporary, however: a delayed copy of the request could still succeed and commit the
+        // transaction. This applies to any rejection of a blind write, and in one-phase or async commit to another
+        // transaction's lock or a lost pessimistic lock.
+        let is_transient = |error: &kvrpcpb::KeyError| error.locked.is_some() || key_error::is_lock_lost(error);
+        let is_temporary = is_blind || (one_phase || asynchronous) && response.errors.iter().any(is_transient);
+        if !budget.may_have_run() && !is_temporary {
+            responses.lock().forget(&items);
         }
-        self.clear_the_way(transaction.start_ts, answer.errors, &mut budget).await?;
+        self.resolve_prewrite_errors(transaction.start_ts, response.errors, &mut budget).await?;
         Ok(Step::Again(items, budget))
     }
 
     /// Resolves the locks among a prewrite's errors.
     ///
     /// # Errors
-    /// [`Error::Aborted`] if one of them is no lock, or a lock that lives on for too long.
-    async fn clear_the_way(
+    /// [`Error::Aborted`] if any error is not a lock, or if a lock is held beyond the lock wait timeout.
+    async fn resolve_prewrite_errors(
         &self,
         start_ts: Timestamp,
         errors: Vec<kvrpcpb::KeyError>,
@@ -203,7 +208,7 @@ impl Client {
         for error in errors {
             match error.locked {
                 Some(lock) => locks.push(lock),
-                // It comes too late: the store may have forgotten what became of an earlier try.
+                // The prewrite is too old: the store may no longer know the outcome of an earlier attempt.
                 None if !error.abort.is_empty() => {
                     return Err(Error::Aborted { start_ts, reason: AbortReason::Refused(error.abort) });
                 }
@@ -223,7 +228,8 @@ impl Client {
     }
 }
 
-/// Phase one of `items`, which share a region; in one phase if they are all of the transaction.
+/// Builds the prewrite request for `items`, which are in one region. One-phase commit is requested only if `items` are
+/// the whole transaction.
 fn prewrite_request(
     transaction: &TwoPhase,
     own: Option<&OwnTimestamp>,
@@ -241,7 +247,7 @@ fn prewrite_request(
     let locked = &transaction.locked;
     if !locked.for_update_ts.is_zero() {
         request.for_update_ts = locked.for_update_ts.0;
-        // What was written without a lock is checked as in any other transaction.
+        // A key that was written without a lock is checked for conflicts, as in an optimistic transaction.
         let action = |item: &LocatedMutation| match locked.keys.contains(&item.key.user) {
             true => PessimisticAction::DoPessimisticCheck.into(),
             false => PessimisticAction::DoConstraintCheck.into(),

@@ -1,5 +1,5 @@
-//! What a serializable transaction has read from its snapshot: keys and ranges, each with a digest of the result.
-//! Values are not kept, so its size depends only on the number of reads and on the length of their keys.
+//! The read set of a serializable transaction: the keys and ranges that it has read, each with a digest of the result.
+//! Values are not kept, so the size of the set depends only on the number of reads and the length of their keys.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, DefaultHasher, Hash as _, Hasher as _, RandomState};
@@ -12,7 +12,7 @@ use crate::error::{InvalidInput, Result};
 use crate::options::Options;
 use crate::read::scan::{Pair, ScanRange};
 
-/// Bytes that each read adds to [`ReadSet::validation_bytes`], for its request.
+/// The estimated request overhead that each read adds to [`ReadSet::validation_bytes`].
 const REQUEST_BYTES: usize = 64;
 
 /// The result of reading one key.
@@ -21,7 +21,7 @@ pub(crate) struct KeyRead {
     /// Digest of the value, or of its absence.
     pub(crate) digest: u64,
     pub(crate) value_bytes: usize,
-    /// The value's version, if the program has seen it.
+    /// The value's version, if it was returned to the application.
     pub(crate) version: Option<Timestamp>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct RangeRead {
     /// Digest of the pairs, in ascending order.
     pub(crate) digest: u64,
     pub(crate) rows: usize,
-    /// The values were not read, and are empty in the digest.
+    /// True if only keys were read. The digest then treats all values as empty.
     pub(crate) keys_only: bool,
     bytes: usize,
 }
@@ -39,20 +39,20 @@ pub(crate) struct RangeRead {
 /// The reads of one transaction.
 #[derive(Debug)]
 pub(crate) struct ReadSet {
-    /// Keyed at random, so that a writer cannot choose values with equal digests.
+    /// The hash key is random, so that a writer cannot choose values with equal digests.
     hasher: RandomState,
     pub(crate) keys: BTreeMap<Bytes, KeyRead>,
-    /// By start, end and digest: a range may be read with and without its values, or at two timestamps.
+    /// Indexed by start, end and digest, because a range may be read with and without values, or at two timestamps.
     pub(crate) ranges: BTreeMap<(Bytes, Bytes, u64), RangeRead>,
-    /// Keys that must not be put or deleted after these timestamps, whatever their values are then.
+    /// Keys that must not be put or deleted after the given timestamps, even if the value stays the same.
     pub(crate) unwritten: BTreeMap<Bytes, Timestamp>,
-    /// Of the entries of spaces that were read, the first to expire: its time in milliseconds, and its key.
+    /// The expiry time in milliseconds and the key of the entry that expires first among those read from spaces.
     pub(crate) first_expiry: Option<(u64, Bytes)>,
     /// Size of the keys and bounds.
     bytes: usize,
     keys_max: usize,
     bytes_max: usize,
-    /// Set once a limit is exceeded. Nothing is recorded then, and only a read-only transaction can commit.
+    /// Set when a size limit is exceeded. Recording then stops, and the transaction can commit only if it is read-only.
     overflow: Option<InvalidInput>,
 }
 
@@ -80,7 +80,7 @@ impl ReadSet {
         self.hasher.build_hasher()
     }
 
-    /// True if reads are still recorded, and none is of `key` with this value.
+    /// True if recording is still active and no read of `key` with this value has been recorded.
     pub(crate) fn lacks(&self, key: &[u8], value: &Bytes) -> bool {
         self.overflow.is_none() && self.keys.get(key).is_none_or(|read| read.digest != self.value_digest(Some(value)))
     }
@@ -94,7 +94,8 @@ impl ReadSet {
         }
     }
 
-    /// Records that `range` holds exactly those of `pairs` that lie in it. They are in ascending order.
+    /// Records that a read of `range` returned `pairs`, which must be in ascending order. Pairs outside the range are
+    /// ignored.
     pub(crate) fn add_range<'p>(&mut self, range: &ScanRange, pairs: impl Iterator<Item = &'p Pair>, keys_only: bool) {
         let (mut hasher, mut rows, mut bytes) = (self.range_hasher(), 0, 0);
         for pair in pairs.filter(|(key, _)| *key >= range.start && !range.ends_at(key)) {
@@ -103,7 +104,7 @@ impl ReadSet {
             bytes += pair.0.len() + pair.1.len();
         }
         let digest = hasher.finish();
-        // Copies, since a bound may share the memory of a whole response.
+        // The bounds are copied, because they may refer to the buffer of a whole response.
         let id = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end), digest);
         if !self.ranges.contains_key(&id) && self.reserve(range.start.len() + range.end.len()) {
             self.ranges.insert(id, RangeRead { digest, rows, keys_only, bytes });
@@ -133,7 +134,7 @@ impl ReadSet {
         keys.chain(self.ranges.values().map(|read| read.bytes)).map(|bytes| bytes + REQUEST_BYTES).sum()
     }
 
-    /// True if there is room for one more read with keys of so many bytes.
+    /// Accounts for one more read with `more_bytes` of keys. Returns false if a limit is exceeded.
     fn reserve(&mut self, more_bytes: usize) -> bool {
         let (keys, bytes) = (self.keys.len() + self.ranges.len() + 1, self.bytes + more_bytes);
         let (keys_max, bytes_max) = (self.keys_max, self.bytes_max);
@@ -165,8 +166,8 @@ impl Transaction {
         if let Some(overflow) = reads.overflow {
             return Err(overflow.into());
         }
-        // An optimistic prewrite checks that its key is unchanged since the snapshot, and locks it until the commit. A
-        // pessimistic lock is granted on a key that has changed.
+        // Written keys of an optimistic transaction need no validation: the prewrite checks that they are unchanged and
+        // locks them. A pessimistic lock, in contrast, can be acquired on a key that has changed since the snapshot.
         if self.held.is_none() {
             reads.keys.retain(|key, _| !self.writes.contains_key(key));
             reads.unwritten.retain(|key, _| !self.writes.contains_key(key));

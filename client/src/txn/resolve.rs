@@ -1,8 +1,9 @@
-//! Resolving other transactions' locks: their primary decides. While its owner may still commit the lock is waited for;
-//! once it is committed or rolled back (here, if its lock has expired) the lock is rolled forward or back.
+//! Resolution of other transactions' locks. The primary key holds a transaction's status. While the transaction may
+//! still commit, the client waits. Once it has committed or rolled back, the client commits or rolls back the lock. The
+//! status check itself rolls back a transaction whose primary lock has expired.
 //!
-//! A pessimistic lock may name a former primary of its transaction. What is found there says nothing about the
-//! transaction's other locks, so a pessimistic lock is only ever released, and never passed to [`Client::finish`].
+//! A pessimistic lock may refer to a former primary key, whose status does not apply to the transaction's other locks.
+//! A pessimistic lock is therefore only released, and never passed to [`Client::finish`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,27 +24,27 @@ use crate::error::{Error, Result};
 use crate::routing::budget::{Budget, Wait};
 use crate::routing::spread::{Batch, OnError, Step};
 
-/// Maximum number of locks of one transaction that are named to the store; with more, it searches for all of them by
-/// itself.
+/// The maximum number of keys listed in a `ResolveLock` request. With more keys, the store scans the region for the
+/// transaction's locks.
 const NAMED_LOCKS_MAX: usize = 16;
 
-/// Status of a transaction whose lock was met.
+/// The status of the transaction that owns a lock.
 enum TxnStatus {
-    /// It ended.
+    /// The transaction has committed or rolled back.
     Ended(TxnOutcome),
-    /// It began before the safe point, and nothing is known of it any more. Only the transaction itself gets this
-    /// status.
+    /// The transaction began before the GC safe point, and its records may be gone. Only a transaction that checks its
+    /// own status gets this result.
     Forgotten,
-    /// It may go on, but its pessimistic locks that were met may be released: the lock on the primary that they name
-    /// has expired or is missing, or that key is not the primary any more.
+    /// The transaction may still be active, but these pessimistic locks can be released: their primary lock has expired
+    /// or is missing, or the transaction now has a different primary key.
     Lapsed,
-    /// It may still commit; the remaining lifetime of its lock.
+    /// The transaction may still commit. The value is the remaining time to live of its primary lock.
     Alive(Duration),
-    /// Not asked yet: see [`crate::Options::secondary_grace`].
+    /// The status has not been checked yet. See [`crate::Options::secondary_grace`].
     Fresh,
 }
 
-/// Locks of one transaction that name the same primary, and are all pessimistic or all prewritten.
+/// Locks of one transaction that have the same primary key and are either all pessimistic or all prewritten.
 pub(crate) struct LockGroup {
     pub(crate) owner: Timestamp,
     pub(crate) primary: Bytes,
@@ -65,30 +66,30 @@ impl LockGroup {
     }
 }
 
-/// Response of the key that was taken for a transaction's primary.
+/// The result of a `CheckTxnStatus` request to a transaction's presumed primary key.
 enum AtPrimary {
     Status(Box<kvrpcpb::CheckTxnStatusResponse>),
-    /// The store does not know any more.
+    /// The store no longer has a record of the transaction.
     Forgotten,
-    /// The key is a secondary: its lock, unless this user may not see it.
+    /// The key is a secondary key. Its lock is included if the user has permission to see it.
     Mismatch(Option<Box<LockInfo>>),
 }
 
-/// How a transaction's status is asked for.
+/// The parameters of a transaction status check.
 #[derive(Clone, Copy)]
-struct Asked {
-    /// As of when.
+struct StatusQuery {
+    /// The timestamp against which lock expiry is checked.
     now: Timestamp,
-    /// Start timestamp of the transaction that asks; zero = it does not matter.
+    /// The start timestamp of the calling transaction, or zero if it is irrelevant.
     caller: Timestamp,
-    /// The locks that were met were taken before their values were known.
+    /// True if the locks being resolved are pessimistic.
     are_pessimistic: bool,
 }
 
-impl Asked {
-    /// As of the end of time, when every lock has expired.
-    fn at_the_end(caller: Timestamp) -> Self {
-        Asked { now: Timestamp::MAX, caller, are_pessimistic: false }
+impl StatusQuery {
+    /// A check at the maximum timestamp. Every lock has expired by then, so the check forces an outcome.
+    fn forced(caller: Timestamp) -> Self {
+        StatusQuery { now: Timestamp::MAX, caller, are_pessimistic: false }
     }
 }
 
@@ -99,7 +100,7 @@ struct Secondaries {
     two_phases: bool,
 }
 
-/// A lock that could not be resolved because its owner is alive, and the time since it was first met.
+/// A lock whose transaction is still active, and the time since this operation first encountered it.
 #[derive(Clone, Debug)]
 pub(crate) struct Alive {
     pub(crate) key: Bytes,
@@ -108,22 +109,22 @@ pub(crate) struct Alive {
 }
 
 impl Client {
-    /// Resolves those of `locks` whose owners have ended, then pauses, if any owner is alive. Either way the caller
-    /// tries again. Returns the lock that was met longest ago among those that stay.
+    /// Resolves the `locks` of finished transactions, and backs off if any transaction is still active. The caller then
+    /// retries its request. Returns the remaining lock that has been waited for longest, if any.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the deadline, [`Error::Locked`] if it is reached while an owner is alive.
+    /// [`Error::Unavailable`] at the deadline, or [`Error::Locked`] if a transaction is still active then.
     pub(crate) fn resolve<'a>(
         &'a self,
         locks: Vec<LockInfo>,
         budget: &'a mut Budget,
     ) -> BoxFuture<'a, Result<Option<Alive>>> {
-        // In a box, as `decide_own`: whoever meets no lock should not have to carry room for this.
+        // The future is boxed so that it does not enlarge the futures of requests that encounter no lock.
         self.resolve_all(locks, budget).boxed()
     }
 
-    /// Resolves those of `locks` whose transactions have ended, and waits for the others, up to the deadline of one
-    /// call. For a proxy that met the locks on behalf of another client and retries in any case.
+    /// Resolves `locks`, waiting for active transactions until the client's deadline. Intended for a proxy that
+    /// encountered the locks on behalf of another client and retries in any case.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline, or [`Error::Locked`] if a transaction is still active then.
@@ -133,26 +134,26 @@ impl Client {
         Ok(())
     }
 
-    /// Makes the active transactions of `locks` commit after `version`, and returns their start timestamps: a read at
-    /// `version` may ignore their locks. If none allows that, it does what [`Client::finish_locks`] does. For NoKV's
-    /// own programs.
+    /// Pushes the active transactions of `locks` to commit after `version`, and returns their start timestamps. A read
+    /// at `version` may ignore their locks. If no transaction can be pushed, behaves like [`Client::finish_locks`]. For
+    /// NoKV's own programs.
     #[doc(hidden)]
     pub async fn push_or_finish_locks(&self, locks: Vec<LockInfo>, version: Timestamp) -> Result<Vec<u64>> {
         let (mut budget, mut pushed) = (self.budget("resolve locks"), Vec::new());
-        let now = self.draw(&mut budget).await?;
+        let now = self.allocate_ts(&mut budget).await?;
         // Only a transaction that has set a minimum commit timestamp can be pushed.
         let may_be_pushed = |lock: &&LockInfo| lock.min_commit_ts != 0 && !lock.use_async_commit;
         for LockGroup { owner, primary, .. } in LockGroup::all_of(locks.iter().filter(may_be_pushed).cloned().collect())
         {
-            let question = kvrpcpb::CheckTxnStatusRequest {
+            let request = kvrpcpb::CheckTxnStatusRequest {
                 primary_key: primary.clone(),
                 lock_ts: owner.0,
                 caller_start_ts: version.0,
                 current_ts: now.0,
                 ..Default::default()
             };
-            let (_, answer) = self.call(Key::encode(&primary).as_encoded(), &question, &mut budget).await?;
-            pushed.extend((answer.action() == Action::MinCommitTsPushed).then_some(owner.0));
+            let (_, response) = self.call(Key::encode(&primary).as_encoded(), &request, &mut budget).await?;
+            pushed.extend((response.action() == Action::MinCommitTsPushed).then_some(owner.0));
         }
         if pushed.is_empty() {
             self.finish_locks(locks).await?;
@@ -186,8 +187,8 @@ impl Client {
             }
         }
         let Some(alive) = &longest else {
-            // All are out of the way. A pause all the same from the second time on: a store that claims to resolve
-            // and does not must not be asked without a breath.
+            // All locks are resolved. Back off anyway from the second round on, to avoid a busy loop against a store
+            // that reports success but keeps the locks.
             budget.back_off(Wait::Moved, Duration::ZERO).await?;
             return Ok(None);
         };
@@ -198,8 +199,8 @@ impl Client {
         Ok(longest)
     }
 
-    /// Resolves prewritten `locks` whose outcome is known or that have expired by `now`. Returns the key and the owner
-    /// of one that stays, if any; otherwise the caller tries again.
+    /// Resolves the prewritten `locks` whose outcome is cached or that have expired by `now`. Returns the key and the
+    /// transaction of a lock that remains, or `None` if the caller can retry.
     pub(crate) async fn resolve_without_waiting(
         &self,
         locks: Vec<LockInfo>,
@@ -220,7 +221,7 @@ impl Client {
         Ok(None)
     }
 
-    /// Releases pessimistic locks. Those that were prewritten or taken again meanwhile stay.
+    /// Releases pessimistic locks, except those that have been prewritten or acquired again in the meantime.
     pub(crate) async fn release_group(&self, group: LockGroup) -> Result<()> {
         let newest = group.locks.iter().map(|lock| lock.lock_for_update_ts).max().unwrap_or(0);
         let keys = group.locks.into_iter().map(|lock| lock.key).collect();
@@ -237,17 +238,17 @@ impl Client {
         if !has_primary && since < self.inner.options.secondary_grace {
             return Ok(TxnStatus::Fresh);
         }
-        let now = self.draw(budget).await?;
-        self.status_of(owner, primary, Asked { now, caller: Timestamp::ZERO, are_pessimistic }, budget).await
+        let now = self.allocate_ts(budget).await?;
+        self.status_of(owner, primary, StatusQuery { now, caller: Timestamp::ZERO, are_pessimistic }, budget).await
     }
 
-    /// Determines the outcome of a transaction whose prewritten lock was met, or decides it: as of the end of time
-    /// every lock has expired.
+    /// Returns the outcome of the transaction that owns a prewritten lock. An undecided transaction is forced to an
+    /// outcome, as if its locks had expired.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline.
     pub(crate) async fn decide(&self, start_ts: Timestamp, primary: &Bytes, budget: &mut Budget) -> Result<TxnOutcome> {
-        match self.status_of(start_ts, primary, Asked::at_the_end(Timestamp::ZERO), budget).await? {
+        match self.status_of(start_ts, primary, StatusQuery::forced(Timestamp::ZERO), budget).await? {
             TxnStatus::Ended(outcome) => Ok(outcome),
             TxnStatus::Alive(_) | TxnStatus::Fresh | TxnStatus::Forgotten | TxnStatus::Lapsed => {
                 Err(Error::Protocol("a forced rollback left the transaction undecided".to_owned()))
@@ -255,8 +256,8 @@ impl Client {
         }
     }
 
-    /// Rolls back the transaction whose prewritten lock names `primary`, unless it has committed. Returns its commit
-    /// timestamp, or zero. For stores.
+    /// Rolls back the transaction whose prewritten lock refers to `primary`, unless it has committed. Returns the
+    /// commit timestamp, or zero after a rollback. Stores use this method.
     #[doc(hidden)]
     pub async fn force_outcome(&self, start_ts: Timestamp, primary: &Bytes) -> Result<Timestamp> {
         let mut budget = self.budget("status check");
@@ -264,17 +265,18 @@ impl Client {
         Ok(Timestamp(outcome.commit_version()))
     }
 
-    /// As [`Client::decide`], for a transaction of this client's own, whose locks may all be gone.
+    /// As [`Client::decide`], for a transaction of this client, which may have no locks left.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] at the deadline; [`Error::Undetermined`] if everything about it may have been collected.
+    /// [`Error::Unavailable`] at the deadline; [`Error::Undetermined`] if the transaction's records may have been
+    /// garbage collected.
     pub(crate) async fn decide_own(
         &self,
         start_ts: Timestamp,
         primary: &Bytes,
         budget: &mut Budget,
     ) -> Result<TxnOutcome> {
-        match self.status_of(start_ts, primary, Asked::at_the_end(start_ts), budget).boxed().await? {
+        match self.status_of(start_ts, primary, StatusQuery::forced(start_ts), budget).boxed().await? {
             TxnStatus::Ended(outcome) => Ok(outcome),
             TxnStatus::Forgotten => Err(Error::Undetermined {
                 operation: "commit",
@@ -287,81 +289,81 @@ impl Client {
         }
     }
 
-    /// Status of a transaction, from its primary and, if it uses async commit and its lock has expired, from its other
-    /// keys.
+    /// Reads a transaction's status from its primary key. If the primary has an expired async-commit lock, the
+    /// secondary keys are checked too.
     async fn status_of(
         &self,
         owner: Timestamp,
         primary: &Bytes,
-        asked: Asked,
+        query: StatusQuery,
         budget: &mut Budget,
     ) -> Result<TxnStatus> {
-        let Asked { now, caller, are_pessimistic } = asked;
-        let mut question = kvrpcpb::CheckTxnStatusRequest {
+        let StatusQuery { now, caller, are_pessimistic } = query;
+        let mut request = kvrpcpb::CheckTxnStatusRequest {
             primary_key: primary.clone(),
             lock_ts: owner.0,
             caller_start_ts: caller.0,
             current_ts: now.0,
             rollback_if_not_exist: true,
             resolving_pessimistic_lock: are_pessimistic,
-            // A prewritten lock names the final primary. Stores of earlier releases would refuse to roll back a stale
-            // pessimistic lock there if the flag were set.
+            // A prewritten lock always refers to the final primary key, so it needs no check. With the flag set, stores
+            // of earlier releases would not roll back a stale pessimistic lock on that key.
             verify_is_primary: are_pessimistic && !failpoint::is_on(TRUST_STALE_PRIMARY),
             ..Default::default()
         };
         let mut secondaries = Vec::new();
-        let answer = loop {
-            let mut answer = match self.txn_status(question.clone(), budget).await? {
-                AtPrimary::Status(answer) => answer,
+        let response = loop {
+            let mut response = match self.txn_status(request.clone(), budget).await? {
+                AtPrimary::Status(response) => response,
                 AtPrimary::Forgotten => return Ok(TxnStatus::Forgotten),
                 AtPrimary::Mismatch(_) if are_pessimistic => return Ok(TxnStatus::Lapsed),
                 AtPrimary::Mismatch(None) => return Ok(TxnStatus::Alive(Duration::MAX)),
-                // The program has used one start timestamp with several primaries: follow them.
+                // The application has used one start timestamp with several primary keys. Follow the chain.
                 AtPrimary::Mismatch(Some(lock)) if !secondaries.contains(&lock.primary_lock) => {
-                    secondaries.push(std::mem::replace(&mut question.primary_key, lock.primary_lock));
+                    secondaries.push(std::mem::replace(&mut request.primary_key, lock.primary_lock));
                     continue;
                 }
-                // The locks name each other, so none of them is a primary that could commit.
+                // The locks refer to each other in a cycle, so there is no primary key that could commit.
                 AtPrimary::Mismatch(Some(lock)) if owner.ttl_over(lock.lock_ttl, now) => {
                     return Ok(TxnStatus::Ended(TxnOutcome::RolledBack));
                 }
                 AtPrimary::Mismatch(Some(_)) => return Ok(TxnStatus::Alive(Duration::MAX)),
             };
-            let asynchronous = answer.lock_info.take().filter(|lock| lock.use_async_commit);
-            let has_expired = !question.force_sync_commit && owner.ttl_over(answer.lock_ttl, now);
-            let Some(lock) = asynchronous.filter(|_| has_expired) else { break answer };
+            let asynchronous = response.lock_info.take().filter(|lock| lock.use_async_commit);
+            let has_expired = !request.force_sync_commit && owner.ttl_over(response.lock_ttl, now);
+            let Some(lock) = asynchronous.filter(|_| has_expired) else { break response };
             if let Some(outcome) = self.check_secondaries(owner, &lock, budget).await? {
                 self.inner.outcomes.insert(owner, primary.clone(), outcome);
                 return Ok(TxnStatus::Ended(outcome));
             }
-            question.force_sync_commit = true;
+            request.force_sync_commit = true;
         };
-        let outcome = if answer.commit_version > 0 {
-            TxnOutcome::Committed(Timestamp(answer.commit_version))
-        } else if matches!(answer.action(), Action::TtlExpirePessimisticRollback | Action::LockNotExistDoNothing) {
+        let outcome = if response.commit_version > 0 {
+            TxnOutcome::Committed(Timestamp(response.commit_version))
+        } else if matches!(response.action(), Action::TtlExpirePessimisticRollback | Action::LockNotExistDoNothing) {
             return Ok(TxnStatus::Lapsed);
-        } else if answer.lock_ttl == 0 {
+        } else if response.lock_ttl == 0 {
             TxnOutcome::RolledBack
         } else {
-            let ends_ms = owner.physical_ms().saturating_add(answer.lock_ttl);
+            let ends_ms = owner.physical_ms().saturating_add(response.lock_ttl);
             return Ok(TxnStatus::Alive(Duration::from_millis(ends_ms.saturating_sub(now.physical_ms()))));
         };
         self.inner.outcomes.insert(owner, primary.clone(), outcome);
         Ok(TxnStatus::Ended(outcome))
     }
 
-    /// Asks a transaction's primary for its status. A transaction whose lock has expired by then, or that has no lock
-    /// there, is rolled back by asking; one with async commit is not, unless `force_sync_commit` is set because it is
-    /// known to need a second phase.
-    async fn txn_status(&self, question: kvrpcpb::CheckTxnStatusRequest, budget: &mut Budget) -> Result<AtPrimary> {
-        let (start_ts, primary) = (Timestamp(question.lock_ts), &question.primary_key);
+    /// Sends `CheckTxnStatus` to a transaction's primary key. The store rolls the transaction back if the primary lock
+    /// has expired or is missing. An async-commit lock is rolled back only if `force_sync_commit` is set, which means
+    /// that the transaction is known to need a second phase.
+    async fn txn_status(&self, request: kvrpcpb::CheckTxnStatusRequest, budget: &mut Budget) -> Result<AtPrimary> {
+        let (start_ts, primary) = (Timestamp(request.lock_ts), &request.primary_key);
         if primary.is_empty() {
             return Err(Error::Protocol(format!("a lock of transaction {start_ts} has no primary key")));
         }
-        let (route, answer) = self.call(Key::encode(primary).as_encoded(), &question, budget).await?;
-        match &answer.error {
-            None => Ok(AtPrimary::Status(Box::new(answer))),
-            Some(error) if error.txn_not_found.is_some() && question.caller_start_ts == question.lock_ts => {
+        let (route, response) = self.call(Key::encode(primary).as_encoded(), &request, budget).await?;
+        match &response.error {
+            None => Ok(AtPrimary::Status(Box::new(response))),
+            Some(error) if error.txn_not_found.is_some() && request.caller_start_ts == request.lock_ts => {
                 Ok(AtPrimary::Forgotten)
             }
             Some(error) if error.primary_mismatch.is_some() => {
@@ -371,14 +373,14 @@ impl Client {
             Some(error) => Err(Error::Protocol(format!(
                 "store {} failed to check the status of transaction {start_ts}: {}",
                 route.peer.store_id,
-                key_error::words(error)
+                key_error::message(error)
             ))),
         }
     }
 
-    /// Checks if an async-commit transaction, whose primary's `lock` names its other keys, holds all its locks: then it
-    /// is committed, at the largest of their bounds. `None`: one of them needs a second phase, so the primary decides
-    /// alone. A key that is not locked gets a rollback mark by asking.
+    /// Checks the secondary keys listed in the primary `lock` of an async-commit transaction. If all are locked, the
+    /// transaction is committed at the largest `min_commit_ts`. The check writes a rollback record on any unlocked key.
+    /// Returns `None` if some lock needs a second phase, in which case the primary key alone decides.
     async fn check_secondaries(
         &self,
         owner: Timestamp,
@@ -396,23 +398,23 @@ impl Client {
                     start_version: owner.0,
                     ..Default::default()
                 };
-                let Some(answer) = self.attempt(&route, request, &mut budget).await? else {
+                let Some(response) = self.attempt(&route, request, &mut budget).await? else {
                     return Ok(Step::Again(items, budget));
                 };
-                if let Some(error) = answer.error {
+                if let Some(error) = response.error {
                     return Err(Error::Protocol(format!(
                         "store {} failed to list the locks of transaction {owner}: {}",
                         route.peer.store_id,
-                        key_error::words(&error)
+                        key_error::message(&error)
                     )));
                 }
                 let mut found = found.lock();
-                if answer.commit_ts > 0 {
-                    found.ended = Some(TxnOutcome::Committed(Timestamp(answer.commit_ts)));
-                } else if answer.locks.len() < items.len() {
+                if response.commit_ts > 0 {
+                    found.ended = Some(TxnOutcome::Committed(Timestamp(response.commit_ts)));
+                } else if response.locks.len() < items.len() {
                     found.ended = Some(TxnOutcome::RolledBack);
                 }
-                for lock in answer.locks {
+                for lock in response.locks {
                     found.two_phases |= !lock.use_async_commit;
                     found.bound = found.bound.max(Timestamp(lock.min_commit_ts));
                 }
@@ -424,7 +426,7 @@ impl Client {
         Ok(ended.or((!two_phases).then_some(TxnOutcome::Committed(bound))))
     }
 
-    /// Rolls the locks of an ended transaction forward or back, in every region where one was met.
+    /// Commits or rolls back the `locks` of a finished transaction, according to `outcome`.
     pub(crate) async fn finish(
         &self,
         owner: Timestamp,
@@ -438,19 +440,19 @@ impl Client {
             let request = kvrpcpb::ResolveLockRequest {
                 start_version: owner.0,
                 commit_version: outcome.commit_version(),
-                // TinyKV's own store does not look at them and always searches the region.
+                // TinyKV's own store ignores this list and always scans the region.
                 keys: if named { items.iter().map(|key| key.user.clone()).collect() } else { Vec::new() },
                 ..Default::default()
             };
-            let Some(answer) = self.attempt(&route, request, &mut budget).await? else {
+            let Some(response) = self.attempt(&route, request, &mut budget).await? else {
                 return Ok(Step::Again(items, budget));
             };
-            match answer.error {
+            match response.error {
                 None => Ok(Step::Done),
                 Some(error) => Err(Error::Protocol(format!(
                     "store {} failed to resolve the locks of transaction {owner}, whose outcome is {outcome:?}: {}",
                     route.peer.store_id,
-                    key_error::words(&error)
+                    key_error::message(&error)
                 ))),
             }
         };

@@ -1,5 +1,5 @@
-//! Rolling back a transaction that did not commit: removes its locks and leaves marks, so that a prewrite which is
-//! still on its way is refused.
+//! Rollback of a transaction that did not commit. A rollback removes the locks and writes rollback records, so that
+//! stores reject a prewrite that is still in flight.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +14,23 @@ use crate::client::Client;
 use crate::routing::spread::OnError;
 
 impl Client {
-    /// Rolls back `keys` of a transaction whose commit was never sent, in the background.
+    /// Rolls back `keys` in the background. No commit request may have been sent for the transaction.
     ///
-    /// Best effort, if the stores can be reached: remaining locks are resolved by others once they have expired.
+    /// The rollback is best effort. Other clients resolve any remaining locks after they expire.
     pub(crate) async fn clean_up(&self, transaction: &TwoPhase, keys: BTreeSet<Bytes>) {
         self.roll_back(transaction, [BTreeSet::new(), keys]).await;
     }
 
-    /// The same once the commit of the primary was sent, though every response was a refusal: a copy of the request may
-    /// still be on its way. So the primary comes first, and the others only when it bears its mark. If it was committed
-    /// meanwhile, the next client that meets them resolves them.
+    /// Rolls back `keys` after the commit of the primary key was rejected. A copy of that request may still be in
+    /// flight, so the primary is rolled back first, and the other keys only if that succeeds. If the primary has
+    /// committed in the meantime, the next client that encounters the other locks resolves them.
     pub(crate) async fn clean_up_from_primary(&self, transaction: &TwoPhase, mut keys: BTreeSet<Bytes>) {
         let primary = keys.take(&transaction.primary.user);
         self.roll_back(transaction, [primary.into_iter().collect(), keys]).await;
     }
 
-    /// Rolls back the `first` keys, and if that succeeds, the `others`. Locks that may be those of an earlier call
-    /// stay unless the primary is rolled back.
+    /// Rolls back the `first` keys and, if that succeeds, the `others`. If the locks may belong to an earlier call with
+    /// the same start timestamp, they are removed only after the primary is known to be rolled back.
     async fn roll_back(&self, transaction: &TwoPhase, [first, others]: [BTreeSet<Bytes>; 2]) {
         if first.is_empty() && others.is_empty() {
             return;
@@ -46,7 +46,7 @@ impl Client {
             }
             let request =
                 |keys| kvrpcpb::BatchRollbackRequest { start_version: start_ts.0, keys, ..Default::default() };
-            let send = |batch| client.end_batch(start_ts, batch, request, |answer| answer.error);
+            let send = |batch| client.end_batch(start_ts, batch, request, |response| response.error);
             for keys in [first, others] {
                 let keys: Vec<LocatedKey> = keys.into_iter().map(LocatedKey::from).collect();
                 client.spread(keys, &client.budget("clean-up"), OnError::GoOn, send).await?;

@@ -1,5 +1,5 @@
-//! The loop around a transaction: when others were first, it is begun again, from its first read on.
-//! What may have been committed is never repeated.
+//! The retry loop for transactions. After a conflict, the transaction runs again from its first read.
+//! A transaction that may have committed is never retried.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::routing::budget::{Budget, Wait};
 
 /// The error type of a transaction's closure: the client's error, or a type that can contain it.
 pub trait TransactionError: From<Error> {
-    /// The client's error, if this is one. Any other error stops the retries, and nothing is written.
+    /// Returns the client's error, if this value holds one. Any other error stops the retries, and nothing is written.
     fn client_error(&self) -> Option<&Error>;
 }
 
@@ -120,7 +120,7 @@ impl ConflictRetry {
         Self(client.budget("transaction"))
     }
 
-    /// True, after a backoff, if `error` is a conflict with another transaction and the deadline has not passed.
+    /// Backs off and returns true if `error` is a conflict with another transaction and the deadline has not passed.
     pub async fn may_run_again<E: TransactionError>(&mut self, error: &E) -> bool {
         let is_conflict = matches!(error.client_error(), Some(Error::Aborted { .. } | Error::Locked { .. }));
         is_conflict && self.0.back_off(Wait::Conflict, Duration::ZERO).await.is_ok()

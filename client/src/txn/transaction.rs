@@ -1,6 +1,6 @@
-//! A transaction: reads at one snapshot, writes kept here until the commit. Of an optimistic one nothing reaches a
-//! store before `commit`, so to drop or roll it back costs nothing; for the locks of a pessimistic one see
-//! `pessimistic`.
+//! A transaction reads from one snapshot and buffers its writes until it commits. An optimistic transaction sends no
+//! write to a store before `commit`, so dropping it or rolling it back costs nothing. The locks of a pessimistic
+//! transaction are described in `pessimistic`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::read::get::Versioned;
 use crate::refusal::Refusal;
 use crate::space::Space;
 
-/// Age up to which a transaction's [`Transaction::floor`] is used.
+/// The maximum age of a transaction at which its commit still uses [`Transaction::floor`].
 const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
-/// Age from which a transaction asks for the current history before it commits.
+/// A transaction older than this checks before it commits that the cluster's history (its timeline) has not changed.
 const HISTORY_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A transaction. Under snapshot isolation, the default, it reads what was committed before it began, and its own
@@ -40,24 +40,25 @@ const HISTORY_AGE_MAX: Duration = Duration::from_secs(1);
 pub struct Transaction {
     pub(crate) client: Client,
     start_ts: Timestamp,
-    /// The history of `start_ts`, or 0.
+    /// The id of the cluster history in which `start_ts` was allocated, or 0 if it is unknown.
     history: u64,
     began: Instant,
-    /// Lower bound of its commit timestamp, if it needs no later one.
+    /// A lower bound of the commit timestamp, allocated together with `start_ts`. It saves the commit a call to the
+    /// oracle.
     floor: Option<Timestamp>,
     pub(crate) writes: Box<OwnWrites>,
     bytes: usize,
-    /// Of a pessimistic transaction.
+    /// The locks of a pessimistic transaction.
     pub(crate) held: Option<HeldLocks>,
-    /// Of a serializable transaction.
+    /// The recorded reads of a serializable transaction.
     pub(crate) reads: Option<Box<Mutex<ReadSet>>>,
-    /// Spaces that it writes to, which have to be there when it commits.
+    /// The spaces that the transaction writes to. They must still exist when it commits.
     pub(crate) spaces: BTreeMap<nokv_spaces::Space, Space>,
 }
 
 impl Client {
-    /// Begins a transaction at the client's isolation level ([`Client::with_isolation`]). By default, all its reads are
-    /// as of now.
+    /// Begins a transaction at the client's isolation level ([`Client::with_isolation`]). By default, the transaction
+    /// reads from a snapshot taken now.
     ///
     /// # Errors
     /// [`crate::Error::Unavailable`] if there is no timestamp by the deadline.
@@ -67,17 +68,18 @@ impl Client {
         Ok(self.begun_at(start_ts, began))
     }
 
-    /// Begins a transaction that starts and ends within one request of another client, which observes nothing until the
-    /// response. It may therefore commit at any timestamp since its start, and allocates no commit timestamp.
+    /// Begins a transaction that runs entirely within one request of another client. That client observes nothing until
+    /// the response, so the transaction may commit at any timestamp after its start and need not allocate a commit
+    /// timestamp.
     ///
     /// # Errors
     /// As [`Client::begin`].
     pub async fn begin_within_request(&self) -> Result<Transaction> {
-        if !self.may_choose() {
+        if !self.stores_may_choose_ts() {
             return self.begin().await;
         }
         let began = Instant::now();
-        let start_ts = self.draw_some(2, &mut self.budget("timestamp")).await?;
+        let start_ts = self.allocate_ts_batch(2, &mut self.budget("timestamp")).await?;
         Ok(Transaction { floor: Some(start_ts.next()), ..self.begun_at(start_ts, began) })
     }
 
@@ -99,7 +101,7 @@ impl Client {
 }
 
 impl Transaction {
-    /// The start timestamp, which is the snapshot that it reads and also identifies it.
+    /// The start timestamp, which identifies the transaction and its snapshot.
     pub fn start_ts(&self) -> Timestamp {
         self.start_ts
     }
@@ -113,7 +115,7 @@ impl Transaction {
         self.writes.is_empty()
     }
 
-    /// The value of `key`: its own write if there is one, else the snapshot's.
+    /// Returns the value of `key`: this transaction's own write if there is one, otherwise the value in the snapshot.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -204,8 +206,8 @@ impl Transaction {
         self.buffer(Mutation::delete(key))
     }
 
-    /// Makes the commit fail if another transaction commits `key` between this one's start and commit. Writing the key
-    /// has the same effect; such a write is kept.
+    /// Makes the commit fail if another transaction commits `key` between this transaction's start and commit. Writing
+    /// the key has the same effect, so an earlier write of the key is left in place.
     ///
     /// # Errors
     /// As [`Transaction::put`].
@@ -216,23 +218,23 @@ impl Transaction {
         self.buffer(Mutation::lock(key))
     }
 
-    /// Commits all writes at once and returns the commit timestamp. Without writes there is nothing to do: the start
-    /// timestamp is returned.
+    /// Commits all writes atomically and returns the commit timestamp. A transaction without writes sends no request
+    /// and returns its start timestamp.
     ///
     /// When this returns, every transaction that begins later, on any client, sees the writes. If the future is
     /// dropped, the commit still runs to completion, but its result is lost.
     ///
     /// # Errors
-    /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: not committed, retry the transaction;
-    /// [`crate::Error::Undetermined`]: read to find out. [`InvalidInput::TransactionTooLarge`] if a serializable
-    /// transaction has read more than can be validated.
+    /// [`crate::Error::Aborted`] and [`crate::Error::Unavailable`]: the transaction did not commit and can be retried.
+    /// [`crate::Error::Undetermined`]: read the keys to learn the outcome. [`InvalidInput::TransactionTooLarge`] if a
+    /// serializable transaction has read more than can be validated.
     pub async fn commit(self) -> Result<Timestamp> {
         let Some(primary) = self.writes.primary().cloned() else { return Ok(self.start_ts) };
         let is_in_doubt = self.history != 0 && (self.has_left_history() || self.began.elapsed() > HISTORY_AGE_MAX);
         if !is_in_doubt && self.spaces.values().all(|space| space.is_trusted(&self.client)) {
             return self.commit_with(primary).await;
         }
-        // These checks wait for the cluster, so they belong to the task that outlives a dropped future.
+        // These checks send requests, so they run in the detached task, which continues if the caller drops the future.
         let (client, start_ts) = (self.client.clone(), self.start_ts);
         let work = async move {
             for space in self.spaces.values() {
@@ -243,15 +245,16 @@ impl Transaction {
             }
             self.commit_with(primary).await
         };
-        client.to_its_end(start_ts, work.boxed()).await
+        client.run_detached(start_ts, work.boxed()).await
     }
 
     fn has_left_history(&self) -> bool {
         self.client.inner.oracle.history() != self.history && !failpoint::is_on(COMMIT_ACROSS_LOSS)
     }
 
-    /// Conflicts with a loss of data. Stores judge by the start timestamp alone, which a cluster on old disks may have
-    /// allocated again.
+    /// Aborts the transaction if the cluster has lost data that the transaction may have read. Stores cannot always
+    /// detect this: they see only the start timestamp, which a cluster restarted from old disks may have allocated
+    /// again.
     async fn check_history(&self, primary: &Bytes) -> Result<()> {
         let (start_ts, now) = (self.start_ts, self.client.timestamp().await?);
         let position = Position { history: self.history, timestamp: start_ts.0 };
@@ -261,9 +264,10 @@ impl Transaction {
         Ok(())
     }
 
-    /// Does not wait before the commit has a task of its own.
+    /// Starts the commit. This function must not suspend before the commit has been moved to a separate task.
     async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
-        // The space with the highest id is the youngest: a cluster that goes back loses it first.
+        // Pin the commit to the newest space, which has the highest id. A cluster that reverts to an earlier state
+        // loses that space first.
         if let (None, Some(space)) = (&self.client.pin, self.spaces.values().next_back()) {
             self.client = self.client.pinned(&space.pin());
         }
@@ -274,7 +278,7 @@ impl Transaction {
         }
         let budget = self.client.commit_budget(self.bytes + reads.as_deref().map_or(0, ReadSet::validation_bytes));
         let elapsed = self.began.elapsed();
-        // Stores choose no timestamp far above it.
+        // An old lower bound is useless, because stores choose a commit timestamp only within a short range above it.
         let floor = self.floor.filter(|_| elapsed < FLOOR_AGE_MAX);
         let begun = Begun { elapsed, floor, reads, ..Begun::at(self.start_ts) };
         self.client.commit_mutations(&primary, mutations, begun, budget).await
@@ -283,7 +287,8 @@ impl Transaction {
     /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
 
-    /// Checks that [`Transaction::lock_key`] would accept all of `new`: distinct keys that are not among its writes.
+    /// Checks that [`Transaction::lock_key`] would accept all keys in `new`. The keys must be distinct and not yet
+    /// written.
     pub(crate) fn check_locks(&self, new: &[&Bytes]) -> Result<()> {
         let (mut keys, mut bytes) = (self.writes.len(), self.bytes);
         for key in new {

@@ -1,6 +1,6 @@
-//! The commit of one set of mutations. In two phases: prewrite everywhere, draw the commit timestamp, commit the
-//! primary, and with that it is decided; the rest follows in the background. Where the stores choose the timestamp
-//! themselves (see `own_timestamp`), the prewrites decide.
+//! Two-phase commit of a set of mutations. The client prewrites all keys, allocates the commit timestamp, and commits
+//! the primary key, which decides the transaction. The secondary keys are committed in the background. In one-phase and
+//! async commit (see `own_timestamp`), the stores choose the timestamp and the prewrites decide the transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,57 +22,61 @@ use crate::routing::budget::Budget;
 /// Source of the commit timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitTs {
-    /// From the stores, if they can; else from the oracle, once every prewrite has succeeded.
-    Drawn {
-        /// Timestamp that was drawn when the commit began, if there is one.
+    /// The stores choose the timestamp if they can. Otherwise the oracle allocates it after all prewrites have
+    /// succeeded.
+    Allocated {
+        /// A lower bound of the commit timestamp, if one was allocated when the commit began.
         floor: Option<Timestamp>,
     },
-    /// From the caller, if no store has read the keys at or above it; else from the oracle.
+    /// The caller's timestamp is used if no store has served a read of the keys at or above it. Otherwise the oracle
+    /// allocates a timestamp.
     AtLeast {
-        asked: Timestamp,
+        requested: Timestamp,
         /// See [`super::mutate::ReadTags`].
         read_tag: u64,
     },
-    /// From the caller, who counts timestamps itself.
+    /// The caller's timestamp is used unchanged. The caller takes its timestamps from its own counter.
     Given(Timestamp),
 }
 
-/// A transaction on its way to the stores.
+/// A transaction that is being committed.
 #[derive(Clone, Debug)]
 pub(crate) struct TwoPhase {
     pub(crate) start_ts: Timestamp,
     pub(crate) commit_ts: CommitTs,
     pub(crate) ttl_ms: u64,
     pub(crate) primary: LocatedKey,
-    /// Each key once, by key; the primary is among them.
+    /// The mutations, sorted by key, with one for each key. They include the primary key.
     pub(crate) mutations: Vec<LocatedMutation>,
     pub(crate) locked: LockedBefore,
     /// Reads that must have the same results at the commit timestamp.
     pub(crate) reads: Option<Arc<ReadSet>>,
-    /// True if nothing was read at `start_ts`: commits since then need not conflict with it.
+    /// True if nothing was read at `start_ts`, so that later commits of the same keys need not cause a write conflict.
     pub(crate) is_blind: bool,
-    /// True if the caller has brought `start_ts`: an earlier call may have locked keys with it, and committed.
+    /// True if the caller supplied `start_ts`. An earlier call may then have locked or committed keys with that
+    /// timestamp.
     pub(crate) may_be_repeated: bool,
 }
 
-/// Pessimistic locks that a transaction holds when it commits. None, for others.
+/// The pessimistic locks that a transaction holds when its commit begins. Empty for an optimistic transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LockedBefore {
-    /// The newest timestamp with which they were taken; zero for an optimistic transaction.
+    /// The latest timestamp at which a lock was acquired; zero for an optimistic transaction.
     pub(crate) for_update_ts: Timestamp,
-    /// Those that were locked before they were written. All others are checked against the start timestamp.
+    /// The keys that were locked before they were written. Other keys are checked for conflicts since the start
+    /// timestamp.
     pub(crate) keys: BTreeSet<Bytes>,
     /// See [`super::held_locks::HeldLocks::granted_at`].
     pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
 }
 
-/// When a transaction began, and what it knows since then.
+/// The state of a transaction when its commit begins.
 #[derive(Clone, Debug)]
 pub(crate) struct Begun {
     pub(crate) start_ts: Timestamp,
-    /// Time since then.
+    /// The time since the transaction began.
     pub(crate) elapsed: Duration,
-    /// A timestamp of its own that was drawn when its commit began, if it was.
+    /// A lower bound of the commit timestamp, if one has already been allocated.
     pub(crate) floor: Option<Timestamp>,
     pub(crate) locked: LockedBefore,
     /// See [`TwoPhase::reads`].
@@ -102,12 +106,12 @@ impl Client {
     /// Commits `mutations` at `start_ts`, and returns the commit timestamp, which is allocated after every prewrite has
     /// succeeded. Of several puts and deletions of a key, the last one wins; `primary` must be one of the keys.
     ///
-    /// A start timestamp must not be used for other mutations. If a call is repeated, its error says nothing about the
-    /// earlier call.
+    /// Do not reuse a start timestamp for other mutations. If a call is repeated, an error of the second call does not
+    /// imply that the first call failed.
     ///
     /// # Errors
-    /// [`Error::Aborted`] and [`Error::Unavailable`]: certainly not committed; [`Error::Undetermined`]: read to find
-    /// out; [`Error::InvalidInput`].
+    /// [`Error::Aborted`] and [`Error::Unavailable`]: the transaction did not commit. [`Error::Undetermined`]: read the
+    /// keys to learn the outcome. [`Error::InvalidInput`] if the arguments are invalid.
     pub async fn two_phase_commit(
         &self,
         primary: impl AsRef<[u8]>,
@@ -119,7 +123,7 @@ impl Client {
         self.commit_mutations(primary.as_ref(), mutations, begun, budget).await
     }
 
-    /// As [`Client::two_phase_commit`], for a transaction that has `begun` before.
+    /// As [`Client::two_phase_commit`], for a transaction whose state is `begun`.
     pub(crate) async fn commit_mutations(
         &self,
         primary: &[u8],
@@ -136,13 +140,14 @@ impl Client {
         if let Some(confirmations) = &self.inner.confirmations {
             confirmations.prepare(start_ts.later(u64::try_from(elapsed.as_millis()).unwrap_or(0)));
         }
-        let commit_ts = CommitTs::Drawn { floor };
+        let commit_ts = CommitTs::Allocated { floor };
         let transaction =
             TwoPhase { start_ts, commit_ts, ttl_ms, primary, mutations, locked, reads, is_blind, may_be_repeated };
         self.run_protocol(transaction, budget).await
     }
 
-    /// Checks the bounds, sorts, and keeps the last mutation of each key. A lock replaces none: a write locks too.
+    /// Checks the size limits, sorts the mutations, and keeps the last mutation of each key. A lock does not replace a
+    /// put or a delete, because those lock the key too.
     pub(super) fn prepare(
         &self,
         primary: &[u8],
@@ -175,15 +180,16 @@ impl Client {
         Ok((primary, by_key.into_values().map(LocatedMutation::from).collect(), bytes))
     }
 
-    /// Runs the protocol in a task of its own: should the caller stop waiting, it still ends properly and no
-    /// lock stays. Every commit ends here, however its outcome was found, so this is where it waits for the standby.
+    /// Runs the commit protocol in a separate task, so that the protocol completes and leaves no locks even if the
+    /// caller is cancelled. Every commit passes through this function, so it also waits for the semi-synchronous
+    /// standby.
     pub(super) async fn run_protocol(&self, transaction: TwoPhase, budget: Budget) -> Result<Timestamp> {
         let client = self.clone();
         let start_ts = transaction.start_ts;
         let span = debug_span!("commit", start_ts = start_ts.0, keys = transaction.mutations.len());
         let (began, primary) = (budget.clone(), transaction.primary.user.clone());
-        let work = async move { client.run_here(transaction, budget).await };
-        let outcome = self.to_its_end(start_ts, work.instrument(span).boxed()).await;
+        let work = async move { client.run_phases(transaction, budget).await };
+        let outcome = self.run_detached(start_ts, work.instrument(span).boxed()).await;
         if let Err(error @ Error::Aborted { reason, .. }) = &outcome {
             debug!(%error, "transaction aborted");
             if !matches!(reason, AbortReason::Refused(_)) {
@@ -194,8 +200,8 @@ impl Client {
         self.confirm_commit(Some((start_ts, &primary)), commit_ts, &began).await.map(|()| commit_ts)
     }
 
-    /// Runs a commit in a task of its own.
-    pub(crate) async fn to_its_end(
+    /// Runs a commit in a separate task, which continues if the caller is cancelled, and waits for the result.
+    pub(crate) async fn run_detached(
         &self,
         start_ts: Timestamp,
         work: BoxFuture<'static, Result<Timestamp>>,
@@ -214,8 +220,11 @@ impl Client {
         }
     }
 
-    async fn run_here(&self, mut transaction: TwoPhase, mut budget: Budget) -> Result<Timestamp> {
-        fail_point!(COMMIT_TS_BEFORE_PREWRITE, transaction.commit_ts = CommitTs::Given(self.draw(&mut budget).await?));
+    async fn run_phases(&self, mut transaction: TwoPhase, mut budget: Budget) -> Result<Timestamp> {
+        fail_point!(
+            COMMIT_TS_BEFORE_PREWRITE,
+            transaction.commit_ts = CommitTs::Given(self.allocate_ts(&mut budget).await?)
+        );
         let own = self.own_timestamp(&transaction, &mut budget).await?;
         let mut touched = self.prewrite(&transaction, own.as_ref(), &budget).await;
         if let Err(error) = touched.outcome {
@@ -239,7 +248,7 @@ impl Client {
                 self.commit_secondaries(&transaction, primary.commit_ts, touched.keys).await;
                 Ok(primary.commit_ts)
             }
-            // Whether it committed is unknown: what is locked is left to whoever finds out from the primary.
+            // The outcome is unknown, so the locks must stay. The next client that encounters them checks the primary.
             Err(error @ Error::Undetermined { .. }) => Err(error),
             Err(error) => {
                 self.clean_up_from_primary(&transaction, touched.keys).await;

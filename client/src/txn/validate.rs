@@ -1,11 +1,12 @@
-//! Validation of a serializable transaction: once its keys are locked and its commit timestamp C is allocated, it reads
-//! everything again at C, past its own locks. If the results are the same, it has read and written at the one moment C.
+//! Validation of a serializable transaction. After its keys are locked and its commit timestamp C is allocated, the
+//! transaction repeats all its reads at C, ignoring its own locks. If the results are unchanged, all its reads and
+//! writes take effect at C.
 //!
-//! A read at C is final: a transaction that commits at or below C shows as a version or as a lock, and the read raises
-//! `max_ts`, so that stores choose later timestamps for one-phase and async commits.
+//! The result of a read at C cannot change later. A transaction that commits at or below C is visible as a version or
+//! as a lock, and the read raises `max_ts`, so that stores choose later timestamps for one-phase and async commits.
 //!
-//! Validation holds locks, so it never waits for another transaction's lock: it aborts. The next attempt meets that
-//! lock in an ordinary read, which holds no prewritten lock and waits until the owner has ended or expired.
+//! Validation holds locks, so it aborts instead of waiting for another transaction's lock. The retry encounters that
+//! lock in an ordinary read, which holds no prewritten lock and can wait until the lock is released or expires.
 
 use std::convert::Infallible;
 use std::hash::{Hash as _, Hasher as _};
@@ -36,7 +37,7 @@ pub mod failpoints {
     pub const FEED_IGNORES_HISTORY: &str = "client: a feed ignores histories";
     /// Of consecutive updates of one subscription, only one is delivered.
     pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
-    /// A connection is kept after another store has answered on it.
+    /// A connection is kept after the wrong store has responded on it.
     pub const KEEP_WRONG_CONNECTION: &str = "client: keep a connection to the wrong store";
     /// A raw write is sent again after an unknown outcome.
     pub const REPEAT_RAW_WRITES: &str = "client: repeat raw writes";
@@ -46,13 +47,13 @@ pub mod failpoints {
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
     /// Validation reads the newest versions, which does not raise `max_ts`.
     pub const VALIDATE_WITHOUT_TIMESTAMP: &str = "validation: read without a timestamp";
-    /// A commit timestamp that replaces a refused one is not validated.
+    /// A commit timestamp that replaces a rejected timestamp is not validated.
     pub const VALIDATE_ONCE: &str = "validation: only once";
     /// Cached ids and times outlive the history of the cluster.
     pub const KEEP_IDS_ACROSS_HISTORIES: &str = "keep ids across histories";
     /// A transaction that has read lost data can commit.
     pub const COMMIT_ACROSS_LOSS: &str = "histories: commit across a loss";
-    /// A new id follows the counter, whatever the cluster has lost.
+    /// New ids are taken from the counter even after the cluster has lost data.
     pub const TRUST_ID_COUNTER: &str = "trust the id counter";
 }
 
@@ -75,14 +76,14 @@ impl Located for ExpectedKey {
         self.key.encoded()
     }
 
-    /// Includes the value, so that the size of a batch limits its response.
+    /// Includes the size of the value, so that the batch size limit also bounds the response.
     fn bytes(&self) -> usize {
         self.key.bytes() + self.read.value_bytes
     }
 }
 
 impl Client {
-    /// Checks that `reads` have the same results at `commit_ts`, and keeps the transaction's locks alive meanwhile.
+    /// Checks that `reads` have the same results at `commit_ts`, and sends heartbeats for the primary lock meanwhile.
     ///
     /// # Errors
     /// [`Error::Aborted`] if a result differs or may yet change; [`Error::Unavailable`] at the deadline.
@@ -114,15 +115,15 @@ impl Client {
             tokio::time::sleep(self.options().lock_ttl_base / BEATS).await;
             let elapsed_ms = u64::try_from(budget.elapsed().as_millis()).unwrap_or(u64::MAX);
             let ttl_ms = transaction.ttl_ms.saturating_add(elapsed_ms);
-            // If the lock is gone, the commit reports it.
+            // If the lock has been lost, the commit request will report that.
             let _ = self.heart_beat(transaction.start_ts, &transaction.primary.user, ttl_ms).await;
         }
     }
 }
 
-/// The lock that is in the way of a read. Any other error refuses it.
+/// Returns the lock that blocked a read. Any other key error is returned as a rejection.
 fn lock_of(error: &kvrpcpb::KeyError, address: &str) -> Result<LockInfo> {
-    let refused = || Error::Refused { address: address.to_owned(), reason: key_error::words(error) };
+    let refused = || Error::Refused { address: address.to_owned(), reason: key_error::message(error) };
     error.locked.clone().ok_or_else(refused)
 }
 
@@ -144,7 +145,7 @@ impl Validation<'_> {
         let response = match self.client.attempt(&route, request, &mut budget).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),
-            // The values that were read fit one response.
+            // The batch was sized for the values that were originally read, so the values must have changed.
             Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
                 return Err(self.failure("values that were read have grown".to_owned()));
             }
@@ -213,7 +214,7 @@ impl Validation<'_> {
         }
     }
 
-    /// Reads `range` page by page, but at most one row more than it had.
+    /// Reads `range` again page by page, and stops at one row more than the original read returned.
     async fn check_range(&self, range: ScanRange, read: RangeRead, mut budget: Budget) -> Result<()> {
         let page_rows = self.client.options().scan_page_rows;
         let mut size = if read.keys_only { PageSize::of_keys(page_rows) } else { PageSize::new(page_rows) };
@@ -241,7 +242,7 @@ impl Validation<'_> {
                 continue;
             }
             for (key, value) in pairs.iter().take_while(|(key, _)| !range.ends_at(key)) {
-                // A store may send values that were not asked for.
+                // A store may return values for a key-only scan.
                 (key, if read.keys_only { &[][..] } else { &value[..] }).hash(&mut hasher);
                 rows += 1;
             }

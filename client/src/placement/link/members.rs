@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use super::{Expected, PATIENCE, PlacementLink, QUESTION_MAX, leader_url};
 use crate::rpc::foreign_text::is_not_grpc;
-use crate::rpc::grpc::words;
+use crate::rpc::grpc::status_text;
 
 /// The response of a node that knows a leader.
 pub(super) struct Answer<'a> {
@@ -70,7 +70,8 @@ pub(super) async fn ask_one<'a>(
     };
     let late = |_| Err(Status::deadline_exceeded("request timed out"));
     let members = timeout(QUESTION_MAX, asking).await.unwrap_or_else(late);
-    let members = members.map_err(|status| Status::new(status.code(), format!("{address}: {}", words(&status))))?;
+    let members =
+        members.map_err(|status| Status::new(status.code(), format!("{address}: {}", status_text(&status))))?;
     let no_leader = || Status::unavailable(format!("{address}: placement has no leader at the moment"));
     let (leader, cluster_id) = leader_url(&members).ok_or_else(no_leader)?;
     expected.check(address, cluster_id, &members)?;

@@ -1,5 +1,5 @@
-//! Two kinds of failure: a [`RegionError`] answers one request and says what the client must do; a [`StoreError`] stops
-//! this node loudly, because going on could lose what was promised.
+//! The errors of this crate. A [`RegionError`] fails one request and tells the client what to do next. A [`StoreError`]
+//! stops the node, because continuing could lose acknowledged writes.
 
 use bytes::Bytes;
 use nokv_engine::Error as EngineError;
@@ -7,10 +7,10 @@ use nokv_proto::errors::{ErrorCode, code_of, plain, tag};
 use nokv_proto::{errorpb, metapb};
 use nokv_transport::{RegionId, StoreId};
 
-/// Reason for which a region did not serve a request. In the order in which they are checked.
+/// The reason why a region did not serve a request. The variants are listed in the order in which they are checked.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RegionError {
-    /// Sent to the wrong store. Refresh the store's address.
+    /// The request was sent to the wrong store. The client should refresh the store's address.
     #[error("store id mismatch: the request is for store {request_store}, but this is store {actual_store}")]
     StoreNotMatch {
         /// The store that the request names.
@@ -18,47 +18,48 @@ pub enum RegionError {
         /// This store.
         actual_store: StoreId,
     },
-    /// This store has no such region. Refresh the region.
+    /// This store has no replica of the region. The client should refresh its region cache.
     #[error("region {region} not found on this store")]
     RegionNotFound {
-        /// The region asked for.
+        /// The requested region.
         region: RegionId,
     },
-    /// Another peer leads, or none does. Ask the leader if it is named, else wait a moment and ask any peer.
+    /// This peer is not the leader. The client should retry on `leader` if it is set, or else back off and retry on any
+    /// peer.
     #[error("peer is not the leader of region {region}")]
     NotLeader {
         /// The region.
         region: RegionId,
-        /// Its leader as far as this peer knows.
+        /// The region's leader, if this peer knows it.
         leader: Option<metapb::Peer>,
     },
-    /// The region was split, merged or got other members. Refresh it from `current` and ask again.
+    /// The region was split or merged, or its membership changed. The client should update its region cache from
+    /// `current` and retry.
     #[error("region epoch does not match")]
     EpochNotMatch {
         /// The regions that now cover the range, as this store knows them.
         current: Vec<metapb::Region>,
     },
-    /// A key lies outside of the region. Look up the key's region.
+    /// A key is outside the region's range. The client should look up the key's region again.
     #[error("key is not in region {region}")]
     KeyNotInRegion {
-        /// The key, encoded as region bounds are.
+        /// The key, in the same encoding as region boundaries.
         key: Bytes,
-        /// The region asked.
+        /// The requested region.
         region: RegionId,
-        /// Its first key.
+        /// The region's start key.
         start_key: Bytes,
-        /// Its end.
+        /// The region's end key.
         end_key: Bytes,
     },
-    /// The term is no longer the one for which the request was made. It did not take effect; ask again.
+    /// The term has changed since the request was built. The request did not take effect and can be retried.
     #[error("the leader changed before the request was accepted; it did not take effect")]
     TermMoved,
-    /// The leader changed while the request was under way: it may or may not have taken effect. Ask again; a command
-    /// that is not idempotent must first find out.
+    /// The leader changed while the request was in flight, so the result is undetermined. An idempotent request can be
+    /// retried. For any other request, the client must first check whether it took effect.
     #[error("the leader changed while the request was in progress; its result is undetermined")]
     StaleCommand,
-    /// The members cannot be changed as asked. Do what the reason says; the same request again helps only if it says
-    /// so.
+    /// The membership change was rejected. `reason` explains what to do, and whether a retry can succeed.
     #[error("failed to change the members of region {region}: {}", plain(.reason))]
     MembersRefused {
         /// The region.
@@ -66,33 +67,34 @@ pub enum RegionError {
         /// The reason, with a tag if a retry may succeed: see [`RegionError::is_refused_for_now`].
         reason: String,
     },
-    /// The region is frozen, to be merged into `into`. Wait a moment and ask again: it is then another region's, or
-    /// serves again.
+    /// The region is frozen while it is merged into `into`. The client should back off and retry: by then, the merge
+    /// has either finished or been rolled back.
     #[error("region {region} is being merged into region {into}")]
     Merging {
         /// The region.
         region: RegionId,
-        /// The region that is to take it over.
+        /// The target region of the merge.
         into: RegionId,
     },
-    /// The regions were not merged. Do what the reason says; the same request again helps only if it says so.
+    /// The merge was rejected or rolled back. `reason` explains what to do, and whether a retry can succeed.
     #[error("failed to merge region {region}: {}", plain(.reason))]
     MergeRefused {
-        /// The region that was to end.
+        /// The source region of the merge.
         region: RegionId,
         /// The reason, with a tag if a retry may succeed: see [`RegionError::is_refused_for_now`].
         reason: String,
     },
-    /// A bound was reached. Wait `backoff_ms` and try again.
+    /// The store cannot serve the request now, usually because a limit was reached. The client should retry after
+    /// `backoff_ms`.
     #[error("server is busy: {reason}; try again in {backoff_ms} ms")]
     ServerIsBusy {
-        /// The bound that was reached.
+        /// The reason, such as the limit that was reached.
         reason: String,
-        /// Time to wait.
+        /// The suggested backoff, in milliseconds.
         backoff_ms: u64,
     },
-    /// The disks of these stores are nearly full, and the write would add data. Delete something, or give them room;
-    /// asking again helps only then.
+    /// The write would add data, and the disks of `stores` are nearly full. A retry can succeed only after data is
+    /// deleted or disk space is added.
     #[error(
         "the disks of stores {stores:?} are nearly full, so region {region} rejects writes that add data; add disk \
          space, or delete keys that are not needed",
@@ -101,10 +103,10 @@ pub enum RegionError {
     DiskFull {
         /// The region.
         region: RegionId,
-        /// Those of its stores whose disks are nearly full.
+        /// The region's stores whose disks are nearly full.
         stores: Vec<StoreId>,
     },
-    /// The write is larger than a log entry may be. Split it.
+    /// The write exceeds the maximum size of a log entry. The client must split it into smaller writes.
     #[error(
         "a write of {entry_bytes} bytes is larger than the limit of {entry_bytes_max} for region {region}; split it \
          into smaller writes"
@@ -114,21 +116,21 @@ pub enum RegionError {
         region: RegionId,
         /// Size of the write.
         entry_bytes: u64,
-        /// The bound.
+        /// The maximum size of a log entry.
         entry_bytes_max: u64,
     },
 }
 
 impl RegionError {
-    /// True for a refused membership change or merge that may succeed if it is retried shortly.
+    /// Returns true for a rejected membership change or merge that may succeed if it is retried shortly.
     #[must_use]
     pub fn is_refused_for_now(&self) -> bool {
         matches!(self, Self::MembersRefused { reason, .. } | Self::MergeRefused { reason, .. }
             if code_of(reason) == Some(ErrorCode::TryAgain))
     }
 
-    /// The refusal of a standby, or of a cluster that is being switched over. The request has had no effect, and
-    /// clients do not retry it.
+    /// The error with which a standby cluster, or a cluster in a switchover, rejects a request. The request has had no
+    /// effect, and clients do not retry it.
     #[must_use]
     pub fn read_only(why: &str) -> Self {
         RegionError::ServerIsBusy { reason: tag(ErrorCode::ReadOnly, why), backoff_ms: 1_000 }
@@ -140,7 +142,7 @@ impl RegionError {
         matches!(self, Self::ServerIsBusy { reason, .. } if code_of(reason) == Some(ErrorCode::ReadOnly))
     }
 
-    /// The answer when this node is going down, or has lost the thread that owned the region.
+    /// The error returned when the node is shutting down, or when the raft loop that owned the region has exited.
     pub(crate) fn stopping() -> Self {
         RegionError::ServerIsBusy { reason: "this node is shutting down".to_owned(), backoff_ms: 100 }
     }
@@ -151,7 +153,8 @@ impl From<RegionError> for errorpb::Error {
         let mut out = errorpb::Error { message: error.to_string(), ..Default::default() };
         let is_read_only = error.is_read_only();
         match error {
-            // The one kind of region error that TiKV's clients return at once, with its message.
+            // `raft_entry_too_large` is the only region error that TiKV's clients return without a retry, together with
+            // its message.
             RegionError::ServerIsBusy { reason, .. } if is_read_only => {
                 (out.message, out.raft_entry_too_large) = (reason, Some(errorpb::RaftEntryTooLarge::default()));
             }
@@ -173,17 +176,18 @@ impl From<RegionError> for errorpb::Error {
             }
             RegionError::TermMoved => out.stale_command = Some(errorpb::StaleCommand {}),
             RegionError::StaleCommand => {
-                // For the command line, which knows only this one; clients get only the other.
+                // The command-line tool understands only `stale_command`. Clients receive only `undetermined_result`.
                 out.stale_command = Some(errorpb::StaleCommand {});
                 out.undetermined_result = Some(errorpb::UndeterminedResult { message: out.message.clone() });
             }
             RegionError::ServerIsBusy { reason, backoff_ms } => {
-                // A leader transfer causes this one for a contended key. Rust's tikv-client retries only
-                // `stale_command`, which it looks at first; TinyKV's clients know no `server_is_busy`.
+                // A leader transfer causes `EARLIER_WRITE_FAILED` on a contended key, so clients must retry it. Rust's
+                // tikv-client retries only `stale_command`, which it checks first, and TinyKV's clients do not know
+                // `server_is_busy`.
                 out.stale_command = (reason == crate::pipelined::EARLIER_WRITE_FAILED).then(Default::default);
                 out.server_is_busy = Some(errorpb::ServerIsBusy { reason, backoff_ms, ..Default::default() });
             }
-            // kvproto has no place for it but the text.
+            // kvproto has no field for these errors, so only the message is set.
             RegionError::MembersRefused { .. } | RegionError::MergeRefused { .. } => {}
             RegionError::Merging { region, .. } => {
                 out.proposal_in_merging_mode = Some(errorpb::ProposalInMergingMode { region_id: region.0 });
@@ -201,13 +205,13 @@ impl From<RegionError> for errorpb::Error {
     }
 }
 
-/// Reason for which this store cannot go on. The node prints it and stops; nothing acknowledged is lost.
+/// A fatal error of this store. The node prints the error and stops. No acknowledged write is lost.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The disk failed or holds corrupt bytes.
+    /// The disk failed or contains corrupt data.
     #[error(transparent)]
     Engine(#[from] EngineError),
-    /// Bytes of ours do not decode: corrupt, or written by a newer version.
+    /// A stored record cannot be decoded. It is corrupt, or was written by a newer version.
     #[error("region {region}: {what} cannot be read; it is corrupt or was written by a newer version")]
     Unreadable {
         /// The region.
@@ -215,7 +219,7 @@ pub enum StoreError {
         /// The record.
         what: &'static str,
     },
-    /// A leader believes that this store holds entries that it does not hold.
+    /// This store's log is missing entries that the store has acknowledged.
     #[error(
         "region {region}: the leader expects this store to have log entry {expected}, but its log ends at {actual}; \
          this store lost acknowledged data (was its directory replaced by an older one?): keep the directory; only if \
@@ -225,25 +229,25 @@ pub enum StoreError {
     LogLost {
         /// The region.
         region: RegionId,
-        /// The entry that the leader counts on.
+        /// The index that the log is expected to reach.
         expected: u64,
-        /// The last entry here.
+        /// The last index in this store's log.
         actual: u64,
     },
-    /// raft refused to go on.
+    /// raft-rs returned a fatal error.
     #[error("region {region}: raft: {reason}")]
     Raft {
         /// The region.
         region: RegionId,
-        /// raft's own words.
+        /// The error message of raft-rs.
         reason: String,
     },
-    /// A merge that is committed needs a source that this store cannot give.
+    /// A merge is committed, but this store has no usable replica of the source region.
     #[error("region {region}: its merge into region {into} is committed, but this store cannot apply it: {reason}")]
     SourceLost {
-        /// The source.
+        /// The source region.
         region: RegionId,
-        /// The target.
+        /// The target region.
         into: RegionId,
         /// The reason, as a clause.
         reason: &'static str,

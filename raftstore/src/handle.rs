@@ -1,5 +1,5 @@
-//! The store's handle for the rest of the node: read views and status out, proposals in. Cheap to clone; every call is
-//! safe from any thread.
+//! [`Raftstore`] is the handle through which the rest of the node takes read views, proposes writes and reads the
+//! status of regions. It is cheap to clone and can be used from any thread.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::read_delegate::{DelegateState, ReadDelegate, ReadDelegates, RegionSta
 use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitRequest, Waiter};
 use crate::{Clock, ClusterVersion, Config, Pipelined, RegionError, RegionExt, RegionLoad, RegionSize, WriteTimes};
 
-/// Attempts to take a view while the region changes.
+/// The maximum number of attempts to take a view of a region whose state keeps changing.
 const VIEW_ATTEMPTS_MAX: usize = 8;
 
-/// The node's handle on its regions.
+/// The handle through which the node accesses the regions of its store.
 #[derive(Debug)]
 pub struct Raftstore<E: Engine> {
     shared: Arc<Shared<E>>,
@@ -43,39 +43,39 @@ impl<E: Engine> Clone for Raftstore<E> {
     }
 }
 
-/// A read view of one region, and under what it was taken.
+/// A read view (an engine snapshot) of one region, with the region metadata and the term at the time it was taken.
 #[derive(Debug)]
 pub struct RegionView<V> {
-    /// The region as of the view.
+    /// The region metadata at the time the view was taken.
     pub region: Arc<Region>,
-    /// The leader's term: what is decided from this view may only be proposed in it.
+    /// The leader's term. A write that is computed from this view may be proposed only in this term.
     pub term: u64,
-    /// The data.
+    /// The engine's read view.
     pub view: V,
     pub(crate) delegate: Arc<ReadDelegate>,
     /// False if the view cannot contain a restore mark.
     pub(crate) may_be_marked: bool,
 }
 
-/// A region that this peer leads, for what needs no view.
+/// A region that this store leads. Requests that need no read view use this instead of a [`RegionView`].
 #[derive(Clone, Debug)]
 pub struct LeaderRegion {
-    /// The region now.
+    /// The current region metadata.
     pub region: Arc<Region>,
-    /// Its leader's term.
+    /// The leader's term.
     pub term: u64,
     delegate: Arc<ReadDelegate>,
 }
 
 impl LeaderRegion {
-    /// Counters of the region's load, for requests to write.
+    /// The region's load counters, which write requests update.
     pub fn load(&self) -> &RegionLoad {
         self.delegate.load()
     }
 }
 
 impl<V> RegionView<V> {
-    /// Counters of the region's load, for whoever reads from the view.
+    /// The region's load counters, which readers of the view update.
     pub fn load(&self) -> &RegionLoad {
         self.delegate.load()
     }
@@ -90,7 +90,7 @@ impl<V> RegionView<V> {
         self.region.epoch()
     }
 
-    /// Refuses a key outside of the region.
+    /// Checks that the key is in the region's range.
     ///
     /// # Errors
     /// [`RegionError::KeyNotInRegion`].
@@ -123,16 +123,18 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.log_limit().store(bytes, Ordering::Relaxed);
     }
 
-    /// This store.
+    /// The id of this store.
     pub fn store_id(&self) -> StoreId {
         self.shared.delegates.store()
     }
 
-    /// A view that holds every write acknowledged before this call: at once under the lease, else after the quorum
-    /// confirmed that this peer leads. It gives up by itself.
+    /// Returns a view that contains every write acknowledged before this call. If the leader lease is valid, the view
+    /// is taken immediately. Otherwise, the call waits until a quorum confirms the leadership (ReadIndex), or until the
+    /// read times out.
     ///
     /// # Errors
-    /// Whatever `context` claims wrongly, in the wire's order; [`RegionError::ServerIsBusy`] if no quorum answers.
+    /// The first mismatch between `context` and the region, in the order of the [`RegionError`] variants.
+    /// [`RegionError::ServerIsBusy`] if no quorum responds.
     pub async fn view(&self, context: &RequestContext) -> Result<RegionView<E::View>, RegionError> {
         for _ in 0..VIEW_ATTEMPTS_MAX {
             let (delegate, state) = self.shared.delegates.enter(context)?;
@@ -142,7 +144,7 @@ impl<E: Engine> Raftstore<E> {
             if delegate.lease_left(self.shared.clock.as_ref()).is_some() {
                 continue;
             }
-            let term = self.ask_quorum(context.region_id).await?;
+            let term = self.request_read_index(context.region_id).await?;
             let view = self.shared.engine.view();
             if term == state.term && delegate.is_still(&state) {
                 self.shared.metrics.quorum_reads.inc();
@@ -163,18 +165,19 @@ impl<E: Engine> Raftstore<E> {
         RegionView { region, term, view, delegate, may_be_marked: self.shared.delegates.marks().has_seen_restore() }
     }
 
-    /// The region and its leader's term, if this peer leads and all that `context` claims holds; the lease is not
-    /// looked at. For refusing early, and for writes that read nothing: proposing with this term and epoch checks both
-    /// again.
+    /// Checks that this peer is the leader and that `context` matches the region, and returns the region and the term.
+    /// The lease is not checked. Use this to reject a request early, or for a write that reads nothing: the term and
+    /// the epoch are checked again when the write is proposed.
     ///
     /// # Errors
-    /// Whatever `context` claims wrongly, in the wire's order.
+    /// The first mismatch between `context` and the region, in the order of the [`RegionError`] variants.
     pub fn enter(&self, context: &RequestContext) -> Result<LeaderRegion, RegionError> {
         let (delegate, state) = self.shared.delegates.enter(context)?;
         Ok(LeaderRegion { region: state.region.clone(), term: state.term, delegate })
     }
 
-    /// Refuses to add data to a region that this store leads, if disks are nearly full and `context` does not insist.
+    /// Checks that there is enough disk space to add data to a region that this store leads. The check is skipped if
+    /// `context.allowed_on_full` is set.
     ///
     /// # Errors
     /// [`RegionError::DiskFull`].
@@ -188,14 +191,14 @@ impl<E: Engine> Raftstore<E> {
         disks.check_room(region, self.store_id(), disks.any() && is_short())
     }
 
-    /// While it is isolated, the store neither votes nor acknowledges entries.
+    /// Sets whether the store is isolated. An isolated store neither votes nor acknowledges entries.
     #[doc(hidden)]
     pub fn set_isolated(&self, is_isolated: bool) {
         self.shared.mailboxes.is_isolated.store(is_isolated, Ordering::Relaxed);
         self.shared.mailboxes.refuses_snapshots.store(is_isolated, Ordering::Relaxed);
     }
 
-    /// Refuses snapshots until [`Raftstore::set_isolated`] decides.
+    /// Rejects incoming snapshots until [`Raftstore::set_isolated`] is called with `false`.
     #[doc(hidden)]
     pub fn defer_snapshots(&self) {
         self.shared.mailboxes.refuses_snapshots.store(true, Ordering::Relaxed);
@@ -206,20 +209,20 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.disks().is_low(self.store_id())
     }
 
-    /// Notes whether this store's disk is nearly full; the others hear of it.
+    /// Records whether this store's disk is nearly full. Outgoing Raft messages report this to the other stores.
     pub fn note_disk(&self, is_low: bool) {
         self.shared.delegates.disks().note(self.store_id(), is_low);
     }
 
-    /// Notes how many bytes of a nearly full disk may be used for snapshots that replace larger replicas. They use it
-    /// up, so the node repeats this whenever it looks at the disk.
+    /// Sets how many bytes of a nearly full disk may be used for snapshots that replace larger replicas. Snapshots
+    /// consume this budget, so the node sets it again after every disk check.
     #[doc(hidden)]
     pub fn note_room(&self, bytes: u64) {
         self.shared.delegates.disks().shrinking.set_room(bytes);
     }
 
-    /// Estimates the replicas by which a full store, this or another, may free space. The node calls it every few
-    /// seconds, on a thread that may wait.
+    /// Estimates replica sizes, to find the replicas through which a full store (this one or another) can free space.
+    /// The node calls this every few seconds, on a thread that may block.
     ///
     /// # Errors
     /// If the engine fails.
@@ -236,7 +239,8 @@ impl<E: Engine> Raftstore<E> {
         Ok(())
     }
 
-    /// A view under the lease; `None` if there is no lease, or if the region changed meanwhile.
+    /// Takes a view under the leader lease. Returns `None` if there is no valid lease, or if the region's state changed
+    /// concurrently.
     fn leased_view(&self, delegate: &ReadDelegate, state: &Arc<DelegateState>) -> Option<E::View> {
         let left = delegate.lease_left(self.shared.clock.as_ref())?;
         let view = self.shared.engine.view();
@@ -245,14 +249,14 @@ impl<E: Engine> Raftstore<E> {
         }
         if left < self.shared.config.lease() / 3 && delegate.ask_renewal() {
             let region = state.region.region_id();
-            // If it is refused, the read after the lease's end asks the quorum.
+            // If the mailbox rejects the message, the first read after the lease expires uses ReadIndex.
             let _ = self.mailbox(region).offer(StoreMessage::RenewLease(region));
         }
         self.shared.metrics.lease_reads.inc();
         Some(view)
     }
 
-    async fn ask_quorum(&self, region_id: RegionId) -> Result<u64, RegionError> {
+    async fn request_read_index(&self, region_id: RegionId) -> Result<u64, RegionError> {
         let (done, result) = oneshot::channel();
         let deadline = self.shared.clock.now() + self.shared.config.read_wait_max();
         let request = ReadRequest { region_id, deadline, done };
@@ -260,11 +264,13 @@ impl<E: Engine> Raftstore<E> {
         result.await.unwrap_or_else(|_| Err(RegionError::stopping()))
     }
 
-    /// Replicates a proposal's batch. Resolves when it is applied on this store, or its outcome is out of this store's
-    /// hands. Dropping the future changes nothing: the proposal goes on, and keeps what it holds.
+    /// Replicates the proposal's write batch. The future resolves when the write is applied on this store, is rejected,
+    /// or its result can no longer be determined here. Dropping the future does not cancel the proposal or release
+    /// [`Proposal::held`].
     ///
     /// # Errors
-    /// [`RegionError::StaleCommand`] = it may or may not take effect; every other = it did not.
+    /// After [`RegionError::StaleCommand`], the result is undetermined. After any other error, the write did not take
+    /// effect.
     pub fn propose(
         &self,
         mut proposal: Proposal,
@@ -272,16 +278,16 @@ impl<E: Engine> Raftstore<E> {
         let held = std::mem::replace(&mut proposal.held, Box::new(()));
         let (waiter, result) = Waiter::new(held);
         let region = proposal.region_id;
-        let taken = self.shared.mailboxes.offer_proposal(region, StoreMessage::Propose(proposal, waiter)).map(drop);
+        let queued = self.shared.mailboxes.offer_proposal(region, StoreMessage::Propose(proposal, waiter)).map(drop);
         async move {
-            taken?;
+            queued?;
             result.await.unwrap_or(Err(RegionError::StaleCommand))
         }
     }
 
-    /// As [`Raftstore::propose`], and says where the time went. The proposal has its place in the order when this
-    /// returns, but the raft loop is woken only when the future is polled or dropped: what is proposed before that can
-    /// share its entry.
+    /// Like [`Raftstore::propose`], but also returns the duration of each stage of the write. The proposal is queued
+    /// when this function returns, but the raft loop is woken only when the future is polled or dropped. Proposals made
+    /// before then can share a log entry.
     ///
     /// # Errors
     /// As [`Raftstore::propose`].
@@ -293,18 +299,18 @@ impl<E: Engine> Raftstore<E> {
         let held = std::mem::replace(&mut proposal.held, Box::new(()));
         let (mut waiter, result) = Waiter::timed(held, self.shared.clock.now());
         waiter.pipelined = pipelined;
-        let taken = self.shared.mailboxes.offer_proposal(proposal.region_id, StoreMessage::Propose(proposal, waiter));
+        let queued = self.shared.mailboxes.offer_proposal(proposal.region_id, StoreMessage::Propose(proposal, waiter));
         async move {
-            drop(taken?);
+            drop(queued?);
             let (result, stopwatch) = result.await.map_err(|_| RegionError::StaleCommand)?;
             result.map(|()| stopwatch.stop(self.shared.clock.now()))
         }
     }
 
-    /// Begins to give the leadership of `region` to `to`, or to the follower that is furthest.
+    /// Starts to transfer the leadership of `region` to the store `to`, or by default to the most up-to-date follower.
     ///
     /// # Errors
-    /// If this peer does not lead, nobody can take over, or the replica on `to` failed the consistency check.
+    /// If this peer is not the leader, no follower can take over, or the replica on `to` failed the consistency check.
     pub async fn transfer_leader(&self, region: RegionId, to: Option<StoreId>) -> Result<(), RegionError> {
         if let Some(store) = to.filter(|store| self.minority_stores(region).contains(store)) {
             let reason = format!("the replica of region {region} on store {store} failed the consistency check");
@@ -316,30 +322,32 @@ impl<E: Engine> Raftstore<E> {
         result.await.unwrap_or_else(|_| Err(RegionError::stopping()))
     }
 
-    /// Splits a region. Resolves when this store has split it; the new regions' first leaders are on this store.
+    /// Splits a region. Resolves when this store has applied the split. The first leaders of the new regions are on
+    /// this store.
     ///
     /// # Errors
-    /// [`RegionError::KeyNotInRegion`] for a key that is not strictly inside or not above the one before;
-    /// [`RegionError::StaleCommand`] = it may or may not happen; every other = it did not.
+    /// [`RegionError::KeyNotInRegion`] if a split key is not strictly inside the region, or the keys are not ascending.
+    /// After [`RegionError::StaleCommand`], the result is undetermined. After any other error, the region was not
+    /// split.
     pub async fn split(&self, request: SplitRequest) -> Result<(), RegionError> {
         let (waiter, result) = Waiter::new(Box::new(()));
         self.mailbox(request.region_id).offer(StoreMessage::Split(request, waiter))?;
         result.await.unwrap_or(Err(RegionError::StaleCommand))
     }
 
-    /// Changes a region's members. Resolves when this store has applied it; a joint change is left by itself
-    /// afterwards.
+    /// Changes a region's membership. Resolves when this store has applied the change. After a joint change, the leader
+    /// leaves the joint configuration automatically.
     ///
     /// # Errors
-    /// [`RegionError::MembersRefused`] with a reason; [`RegionError::StaleCommand`] = it may or may not happen; every
-    /// other = it did not.
+    /// [`RegionError::MembersRefused`] with the reason. After [`RegionError::StaleCommand`], the result is
+    /// undetermined. After any other error, the membership did not change.
     pub async fn change_members(&self, request: MembersRequest) -> Result<(), RegionError> {
         let (waiter, result) = Waiter::new(Box::new(()));
         self.mailbox(request.region_id).offer(StoreMessage::ChangeMembers(request, waiter))?;
         result.await.unwrap_or(Err(RegionError::StaleCommand))
     }
 
-    /// Progress of the peers of a region that this store leads.
+    /// Returns the replication progress of each peer of a region that this store leads.
     ///
     /// # Errors
     /// [`RegionError::NotLeader`], [`RegionError::RegionNotFound`], or the loop is too busy.
@@ -349,31 +357,33 @@ impl<E: Engine> Raftstore<E> {
         result.await.unwrap_or_else(|_| Err(RegionError::stopping()))
     }
 
-    /// One region of this store.
+    /// Returns the status of a region, if this store has a replica of it.
     pub fn region(&self, region: RegionId) -> Option<RegionStatus> {
         let now = self.shared.clock.now();
         self.shared.delegates.get(region).ok().map(|delegate| delegate.status(now))
     }
 
-    /// The region of this store whose range holds `key`, encoded as region bounds are.
+    /// Returns the status of the local region that contains `key`. The key uses the encoding of region boundaries.
     pub fn region_at(&self, key: &[u8]) -> Option<RegionStatus> {
         let now = self.shared.clock.now();
         self.shared.delegates.holding(key).map(|delegate| delegate.status(now))
     }
 
-    /// Merges a region into its neighbour; this store leads the source and has a replica of the target. Resolves when
-    /// both are one on this store. Until then, and while that is undecided, the source serves nobody.
+    /// Merges the source region into an adjacent target region. This store must lead the source and have a replica of
+    /// the target. Resolves when this store has applied the merge. The source rejects requests until the merge is
+    /// committed or rolled back.
     ///
     /// # Errors
-    /// [`RegionError::MergeRefused`] with a reason, also if it was rolled back; [`RegionError::StaleCommand`] = it may
-    /// or may not happen; every other = it did not.
+    /// [`RegionError::MergeRefused`] with the reason, also after a rollback. After [`RegionError::StaleCommand`], the
+    /// result is undetermined. After any other error, the regions were not merged.
     pub async fn merge(&self, request: MergeRequest) -> Result<(), RegionError> {
         let (waiter, result) = Waiter::new(Box::new(()));
         self.mailbox(request.source).offer(StoreMessage::Merge(request, waiter))?;
         result.await.unwrap_or(Err(RegionError::StaleCommand))
     }
 
-    /// Corrects what is believed of a region's size, by somebody who has looked while it had `epoch`.
+    /// Replaces a region's approximate size with a size that was measured at `epoch`. Does nothing if the region's
+    /// range has changed since.
     pub fn correct_size(&self, region: RegionId, epoch: RegionEpoch, size: RegionSize) {
         if let Ok(delegate) = self.shared.delegates.get(region)
             && delegate.state().region.epoch().version == epoch.version
@@ -382,39 +392,41 @@ impl<E: Engine> Raftstore<E> {
         }
     }
 
-    /// A region's load on this store, and the keys that it falls on, for whoever decides where to split it.
+    /// Calls `look` with the region's load statistics and sampled keys, which are used to choose split keys.
     pub fn with_load<T>(&self, region: RegionId, look: impl FnOnce(&RegionLoad) -> T) -> Option<T> {
         self.shared.delegates.get(region).ok().map(|delegate| look(delegate.load()))
     }
 
-    /// Raises the safe point in the log of a region. Resolves when this store has applied it: then a quorum of the
-    /// region's replicas has it on disk, and no later leader of the region is without it.
+    /// Raises the GC safe point through the region's log. Resolves when this store has applied the entry. A quorum of
+    /// replicas then has the safe point on disk, so every later leader of the region has it too.
     ///
     /// # Errors
-    /// [`RegionError::StaleCommand`] = it may or may not happen; every other = it did not.
+    /// After [`RegionError::StaleCommand`], the result is undetermined. After any other error, the safe point was not
+    /// raised.
     pub async fn raise_safe_point(&self, region: RegionId, number: u64) -> Result<(), RegionError> {
         let (waiter, result) = Waiter::new(Box::new(()));
         self.mailbox(region).offer(StoreMessage::RaiseSafePoint(region, number, waiter))?;
         result.await.unwrap_or(Err(RegionError::StaleCommand))
     }
 
-    /// The store's safe point. To be looked at after a view was taken: what is missing from the view lies below it.
+    /// The store's GC safe point. Read it after taking a view: any version that GC has removed from the view is then
+    /// below the returned value.
     pub fn safe_point(&self) -> u64 {
         self.shared.delegates.safe_point().get()
     }
 
-    /// The cluster version as this store knows it, which says what may be written and sent.
+    /// The cluster version known to this store. It determines which formats may be written and sent.
     pub fn cluster_version(&self) -> &ClusterVersion {
         self.shared.delegates.cluster_version()
     }
 
-    /// All regions of this store, by id.
+    /// The status of every region on this store, ordered by id.
     pub fn regions(&self) -> Vec<RegionStatus> {
         let now = self.shared.clock.now();
         self.shared.delegates.all().iter().map(|delegate| delegate.status(now)).collect()
     }
 
-    /// Rises after a replica was added, or has changed its role, leader, range or members.
+    /// A counter that increases when a replica is added, or when its role, leader, range or membership changes.
     #[doc(hidden)]
     pub fn state_changes(&self) -> u64 {
         self.shared.delegates.state_changes()
@@ -426,25 +438,25 @@ impl<E: Engine> Raftstore<E> {
         self.regions().iter().filter(|status| leads(status)).map(|status| status.state.region.region_id()).collect()
     }
 
-    /// Settings.
+    /// The store's configuration.
     pub(crate) fn config(&self) -> &Config {
         &self.shared.config
     }
 
-    /// The engine under the regions.
+    /// The engine that stores the regions' data.
     pub fn engine(&self) -> &E {
         &self.shared.engine
     }
 
-    /// Replication's metrics.
+    /// The Raft metrics.
     pub fn metrics(&self) -> &Arc<RaftMetrics> {
         &self.shared.metrics
     }
 
-    /// Stops every raft loop. What waits is answered `ServerIsBusy` or `StaleCommand`.
+    /// Stops every raft loop. Pending requests fail with `ServerIsBusy` or `StaleCommand`.
     pub fn stop(&self) {
         for mailbox in self.shared.mailboxes.all() {
-            // A loop that has ended already needs no message.
+            // The push fails only if the loop has already exited.
             let _ = mailbox.push(StoreMessage::Stop);
         }
     }

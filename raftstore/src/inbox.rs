@@ -1,5 +1,5 @@
-//! The network's way to this store's peers: the mailbox of the raft loop that owns the region. A full mailbox loses the
-//! message; raft repeats what matters.
+//! Delivers each message from the network to the mailbox of the raft loop that owns the region. If the mailbox is full,
+//! the message is dropped, and Raft retransmits as needed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,9 +10,9 @@ use nokv_transport::{Inbox, RegionId, SnapshotSink, StoreId};
 use crate::mailboxes::Mailboxes;
 use crate::message::StoreMessage;
 use crate::snapshot::SnapshotReceiver;
-use crate::store::is_word;
+use crate::store::is_store_message;
 
-/// The network's way into a store.
+/// The store's implementation of the transport's [`Inbox`].
 #[derive(Clone, Debug)]
 pub struct StoreInbox {
     mailboxes: Arc<Mailboxes>,
@@ -30,7 +30,7 @@ impl Inbox for StoreInbox {
         if self.mailboxes.is_isolated.load(Ordering::Relaxed) {
             return;
         }
-        if is_word(&message) {
+        if is_store_message(&message) {
             for mailbox in self.mailboxes.all() {
                 let _ = mailbox.offer(StoreMessage::Raft(message.clone()));
             }

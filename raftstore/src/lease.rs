@@ -1,5 +1,6 @@
-//! The leader's promise to itself: until when surely no other peer can have been elected.
-//! Followers that heard from the leader refuse votes for an election timeout; the lease is shorter than that.
+//! The leader lease: the period in which no other peer can be elected, so the leader can serve reads locally.
+//! A follower rejects vote requests for an election timeout after a message from the leader. The lease is shorter than
+//! that timeout.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,36 +9,38 @@ use crate::MonotonicTime;
 
 /// A leader's lease in one term.
 ///
-/// Invariants: it never ends later than `lease` after a moment before which a quorum's promise was asked for; once
-/// given up in a term it is not taken again in that term, since a delayed request to campaign at once may still arrive;
-/// promises asked for before it was doubted never count again.
+/// Invariants:
+/// - The lease is measured from a time before the leader sent the messages that a quorum acknowledged.
+/// - After [`Lease::give_up`], the lease is not renewed in the same term, because a delayed `MsgTimeoutNow` may arrive.
+/// - Messages that were sent before a call to [`Lease::doubt`] never renew the lease.
 #[derive(Debug, Default)]
 pub struct Lease {
     until: MonotonicTime,
     given_up: bool,
-    /// Time of the last doubt.
+    /// The time of the last call to `doubt`.
     doubted: Option<MonotonicTime>,
-    /// (last index appended, when): once that index commits, a quorum heard from us after that moment.
+    /// The last index and the send time of each uncommitted append. When the index is committed, a quorum has received
+    /// a message from this leader after that time.
     appended: VecDeque<(u64, MonotonicTime)>,
 }
 
 impl Lease {
-    /// Begins anew, without a lease: for every new term.
+    /// Clears the lease. Called at the start of every term.
     pub fn reset(&mut self) {
         *self = Self { doubted: self.doubted, ..Self::default() };
     }
 
-    /// Notes that entries up to `index` are about to be sent.
+    /// Records that the entries up to `index` are about to be sent.
     pub fn appended(&mut self, index: u64, now: MonotonicTime) {
         self.appended.push_back((index, now));
     }
 
-    /// Time at which the first append that ends after `index` was sent, unless it is known to be committed.
+    /// The send time of the first uncommitted append that contains entries after `index`.
     pub(crate) fn first_sent_after(&self, index: u64) -> Option<MonotonicTime> {
         self.appended.iter().find(|(last, _)| *last > index).map(|(_, sent)| *sent)
     }
 
-    /// A quorum holds everything up to `committed`: the lease runs from the last append that this covers.
+    /// Renews the lease from the send time of the last append whose entries are all at or below `committed`.
     pub fn committed(&mut self, committed: u64, length: Duration) {
         while let Some(&(index, when)) = self.appended.front() {
             if index > committed {
@@ -48,26 +51,27 @@ impl Lease {
         }
     }
 
-    /// A quorum answered a heart-beat that was sent after `when`.
+    /// Renews the lease because a quorum has acknowledged a message that was sent after `when`.
     pub fn renew(&mut self, when: MonotonicTime, length: Duration) {
         if !self.given_up && self.doubted.is_none_or(|doubted| when > doubted) {
             self.until = self.until.max(when + length);
         }
     }
 
-    /// Ends it, and whatever was promised until `now`: more time may have passed than this clock knows of.
+    /// Expires the lease, and prevents messages sent up to `now` from renewing it. Called when more time may have
+    /// passed than the monotonic clock shows.
     pub fn doubt(&mut self, now: MonotonicTime) {
         self.doubted = Some(now);
         self.until = MonotonicTime::default();
     }
 
-    /// Ends it for the rest of the term, before another peer is asked to take over.
+    /// Expires the lease for the rest of the term. Called before a leader transfer.
     pub fn give_up(&mut self) {
         self.given_up = true;
         self.until = MonotonicTime::default();
     }
 
-    /// End of the lease; 0 if there is none.
+    /// The expiry time of the lease, or 0 if there is no lease.
     pub fn until(&self) -> MonotonicTime {
         self.until
     }
@@ -80,7 +84,7 @@ mod tests {
     const LENGTH: Duration = Duration::from_nanos(100);
 
     #[test]
-    fn it_runs_from_before_the_append_that_committed() {
+    fn lease_starts_at_the_send_time_of_the_committed_append() {
         let mut lease = Lease::default();
         lease.appended(5, MonotonicTime(10));
         lease.appended(9, MonotonicTime(20));
@@ -93,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_promised_before_a_doubt_does_not_count() {
+    fn messages_sent_before_a_clock_jump_do_not_renew_the_lease() {
         let mut lease = Lease::default();
         lease.appended(5, MonotonicTime(10));
         lease.renew(MonotonicTime(10), LENGTH);
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn once_given_up_it_stays_so_in_the_term() {
+    fn lease_is_not_renewed_in_the_term_in_which_it_was_given_up() {
         let mut lease = Lease::default();
         lease.renew(MonotonicTime(5), LENGTH);
         lease.give_up();

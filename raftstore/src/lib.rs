@@ -1,4 +1,10 @@
-//! Regions over raft-rs: replication, leases, and the loops that drive them. Knows nothing of transactions.
+//! Multi-Raft replication on top of raft-rs. The key space is divided into regions, and each region is a Raft group.
+//! This crate replicates write batches, serves linearizable read views, and splits, merges and moves regions. It knows
+//! nothing about transactions.
+//!
+//! A node calls [`open`](open()) to load its store, and then uses the [`Raftstore`] handle: [`Raftstore::view`] to read
+//! and [`Raftstore::propose`] to write. Unlike in TiKV, a log entry contains the mutations that the leader has already
+//! computed, not a command to execute.
 //!
 //! ```text
 //!   request threads                 raft loop (a thread; owns its peers)            apply loop (a thread)
@@ -8,72 +14,56 @@
 //!              └─ Read ──►┐                 ┌─────── one loop iteration ─────────┐
 //!   propose ── Propose ──►│ mailbox ──► step, tick, propose ──► collect (data)   │
 //!   network ── Raft ─────►│                 │  first messages ──► network        │
-//!                         │                 │  a leader's committed entries ─────┼──► small ones take effect
-//!                         │                 │  log of ALL regions ──► ONE sync   │      right here, others in the
+//!                         │                 │  a leader's committed entries ─────┼──► small entries are applied
+//!                         │                 │  log of ALL regions ──► ONE sync   │      inline, others in the
 //!                         │                 │  last messages ──► network         │      apply loop: data and applied
 //!                         │                 │  a follower's committed entries ───┼──►   index in one batch, no sync
 //!                         │                 └────────────────────────────────────┘
 //!                         └◄── Applied ───────────────────────────────────────────────◄─ waiters notified
 //! ```
 //!
-//! | file | what |
-//! | --- | --- |
-//! | [`handle`] | what the node holds: views, proposals, status |
-//! | [`read_delegate`] | what request threads know of a region; who may read now |
-//! | `new_leaders.rs` | the regions that this store has just come to lead |
-//! | `leadership.rs` | a term and a version of a region, and the earlier one that it continues through splits |
-//! | [`notifier`] | how those who wait learn a proposal's outcome, all of a batch at once |
-//! | `write_times` | how long a write waited for the disk and for apply |
-//! | `pipelined` | a write that rests on earlier ones which are not applied yet |
-//! | `burst` | one wake-up for the proposals that a thread makes in a row |
-//! | `ping` | a round trip through every raft loop, to detect a stall |
-//! | `replica_read` | reads from replicas that do not lead |
-//! | [`resolved_ts`] | stale reads: the same as of the past, without asking the leader |
-//! | [`request`] | what a region's leader is asked for, and who waits |
-//! | [`message`], [`mailboxes`], `waker` | a raft loop's mailbox and its messages; which one; how it sleeps |
-//! | `peer/`, [`peer_context`] | one replica, one file a behaviour; what it is made with |
-//! | [`lease`] | until when a leader surely leads |
-//! | [`snapshot`] | a region's data on its way to a peer that lags too far: `head`, `source`, `chunk`, `sink` |
-//! | [`merge`] | two regions become one: the steps, and what travels between them; `fit`, `outcome` |
-//! | `admission` | which replicas a store may come to hold |
-//! | `strays` | replicas that have lost touch with their groups; with `peer/stray.rs` |
-//! | `store/` | a loop and its peers in three steps; `arrivals`, `changes`, `snapshots`, `merges`, `liveness`, `send` |
-//! | `store/pacing.rs`, `store/deferral.rs` | what a loop's regions share: the batch in flight, deferred followers |
-//! | `apply/dispatcher.rs` | what a raft loop applies inline, and what its apply loop does |
-//! | `apply/action.rs` | what the apply loop does beside writing batches, and a start does again |
-//! | `apply/observer.rs` | passes applied writes to change feeds, without waiting for them |
-//! | [`ready_batch`] | what one loop iteration does, as data |
-//! | [`raft_loop`], [`apply`] | the two threads; `apply/run.rs` is the second one's loop |
-//! | [`entry`] | what a log entry carries |
-//! | [`log_storage`], [`log_cache`], [`log_tail`] | the log as raft-rs sees it; its newest part in memory; its end |
-//! | `catch_up` | the store's limit on entries in flight to followers that lag |
-//! | `log_sizes`, `store/log_limit.rs` | the size of each log, and the limit of their sum |
-//! | [`records`] | what is kept on disk beside the data |
-//! | [`bootstrap`](bootstrap()), [`open`](open()) | the bootstrap of a directory; bringing a store up |
-//! | [`take_over`](take_over()) | the same for a directory that was used without a server |
-//! | [`salvage`] | replaying what is left of a single store's log |
-//! | [`recovery`] | replicas after the loss of a majority; with `store/recovery.rs` and `apply/replay.rs` |
-//! | [`ident`] | whose directory this is, and which ones the other stores have |
-//! | `coverage` | names of the branches that regression tests must reach |
-//! | [`inbox`] | where the network leaves messages |
-//! | [`region`], [`config`], [`error`], [`time`], [`metrics`] | what the others speak in |
-//! | [`region_size`], [`split_keys`] | about how large a region is; where to split one that is too large |
-//! | [`region_load`], [`key_sample`] | what a region is asked for, and some of the keys |
-//! | [`low_disks`] | which stores are short of disk space, and what is refused then |
-//! | `shrinking` | how deletions reach such a store; with `peer/room.rs` |
-//! | `safe_point` | [`SafePoint`]: below it data may be missing; it only rises |
-//! | `idle` | raising it for all idle regions of a store at once |
-//! | [`marks`] | histories, restores and standbys: `instruction`, `floors`, `standby`, `table`; see `apply/write.rs` |
-//! | `cluster_version` | the cluster version, which gates new kinds of entries |
-//! | [`digest`](digest()) | one number for a replica's bytes |
-//! | [`digests`] | read views at the same log entry on all replicas, for the consistency check |
+//! # One iteration of a raft loop
 //!
-//! Invariants, each asserted where it is kept: a message leaves only after the sync it depends on (`raft_loop`); data
-//! and applied index share one batch (`apply`); the epoch is checked when proposing and when applying; a proposal
-//! carries the term of its view; regions tile the keyspace (`apply/change.rs`); truncated ≤ applied ≤ committed ≤ last;
-//! reads are served only under a lease, which ends before any message leaves that could let another store lead.
+//! A raft loop processes its mailbox, collects the `Ready` of each region into one [`ready_batch::ReadyBatch`], and
+//! then performs these steps in order:
 //!
-//! Absent on purpose: commands (what is replicated is effects), clocks, files, randomness (all are arguments).
+//! 1. **Send the leaders' messages.** Appends and heartbeats do not depend on the leader's own disk, so the followers
+//!    can write in parallel with the leader.
+//! 2. **Apply the leaders' committed entries.** They are already durable and clients are waiting for them, so they do
+//!    not wait for the next sync.
+//! 3. **Write the new entries and hard states of all regions,** and sync if Raft requires it. One write lets all
+//!    regions share the cost of the sync.
+//! 4. **Advance each Raft group** ([`store::Store::persisted`]). Only now may a leader count its own copy of an entry
+//!    towards the quorum.
+//! 5. **Send the remaining messages and the snapshots.** A vote or an append response promises that state is durable.
+//!    If it were sent before the sync, a crash could cause a second vote in one term or lose a committed entry.
+//! 6. **Apply the remaining committed entries.** A follower applies last, because the leader waits only for its
+//!    response.
+//!
+//! # Invariants
+//!
+//! 1. A message is sent only after the state that it depends on is synced ([`raft_loop`]).
+//! 2. The data and the applied index are written in the same batch, so that apply can resume after a crash ([`apply`]).
+//! 3. A proposal carries the term of the read view from which it was computed, and is rejected in any other term.
+//!    Another leader may have changed the data in between.
+//! 4. The region epoch is checked when a write is proposed and again when it is applied, because a split or a merge
+//!    may be committed in between.
+//! 5. The regions cover the key space without gaps or overlaps (`apply/change.rs`).
+//! 6. In every log, truncated index ≤ applied index ≤ commit index ≤ last index ([`log_storage`]).
+//! 7. A leader serves a read without ReadIndex only under its lease. The lease expires before the leader sends any
+//!    message that could let another peer become the leader ([`lease`], [`read_delegate`]).
+//!
+//! # Where new code belongs
+//!
+//! - Logic for one replica belongs in [`peer`], in one file per operation. Logic that involves several regions of a
+//!   raft loop belongs in [`store`].
+//! - A new kind of log entry needs an encoding in [`entry`], a feature that [`ClusterVersion`] enables, and a handler
+//!   in [`apply`]. The handler must produce the same result on every replica.
+//! - A new request needs a method on [`Raftstore`] and a message to the raft loop ([`message`]). State that request
+//!   threads read without a message belongs in [`read_delegate`].
+//! - Peers add log writes and messages to the ready batch instead of performing them. The clock, the storage and the
+//!   random seed are passed in as arguments, so that the simulator can run the same code deterministically.
+//! - Transaction logic does not belong in this crate.
 
 mod admission;
 pub mod apply;

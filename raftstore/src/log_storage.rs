@@ -1,5 +1,5 @@
-//! One region's raft log as raft-rs wants to see it: entries from memory or disk, terms, hard state and members.
-//! It reads; it never writes: what raft wants written leaves as data, in the ready batch.
+//! Implements the raft-rs `Storage` trait for one region: entries from the cache or the disk, terms, the hard state and
+//! the membership. This module never writes to disk itself. It adds its writes to the ready batch.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::log_sizes::EntrySizes;
 use crate::records::{ApplyRecord, INITIAL_INDEX, decode_hard_state, encode_hard_state, initial_hard_state};
 use crate::{Config, RegionExt, StoreError};
 
-/// The log of one region, over the store's raft log.
+/// One region's part of the store's Raft log.
 ///
 /// Invariant: `truncated_index ≤ applied ≤ committed ≤ last_index`; the cache holds every entry not yet on disk.
 #[derive(Debug)]
@@ -26,42 +26,42 @@ pub struct LogStorage {
     cache: LogCache,
     truncated_index: u64,
     truncated_term: u64,
-    /// First entry that may still be on disk: after a crash between the record of a compaction and its deletions, below
-    /// the truncated index.
+    /// The first index that may still be on disk. It can be below the truncated index after a crash between recording a
+    /// compaction and deleting its entries.
     disk_first: u64,
     last_index: u64,
-    /// Term of the last entry; 0 while it is not read yet.
+    /// The term of the last entry, or 0 until it has been read.
     last_term: u64,
     hard_state: HardState,
     conf_state: ConfState,
-    /// Of the entries behind the truncated index.
+    /// The sizes of the entries after the truncated index.
     sizes: EntrySizes,
     /// Snapshot for peers that need entries up to the truncated index.
     snapshot: Option<Snapshot>,
-    /// raft wants a snapshot that is not there.
+    /// Set when Raft has requested a snapshot and no usable one exists.
     snapshot_wanted: Cell<bool>,
     /// Bytes that raft may still read from disk for followers; `None` without a limit.
-    read_room: Cell<Option<usize>>,
-    /// Last index and size of each such read.
+    read_budget: Cell<Option<usize>>,
+    /// The last index and the size of each read that was charged to `read_budget`.
     reads: RefCell<Vec<(u64, usize)>>,
-    /// Index and term of the last entry whose term was read from disk. raft asks with each heartbeat while a follower
-    /// waits for room.
+    /// The index and term of the last entry whose term was read from disk. Raft requests the same term at every
+    /// heartbeat while a follower waits for read budget.
     term_read: Cell<Option<(u64, u64)>>,
 }
 
 impl LogStorage {
-    /// Reads the state that the store was left in.
+    /// Loads the region's Raft state from disk.
     ///
     /// # Errors
-    /// If a record is missing or the log does not reach the applied index: the store must not go on.
+    /// If a record is missing or the log ends before the applied index. The store must then stop.
     pub fn load(log: Arc<dyn RaftLog>, region: &Region, apply: &ApplyRecord) -> Result<Self, StoreError> {
         let id = region.region_id();
         let unreadable = StoreError::Unreadable { region: id, what: "its raft state" };
         let mut hard_state = match log.state(id.0)? {
             Some(bytes) => decode_hard_state(&bytes).ok_or(unreadable)?,
-            // A split child has none before it first votes or appends.
+            // A region created by a split has no hard state until it first votes or appends.
             None if apply.applied_index == INITIAL_INDEX => initial_hard_state(),
-            // A replica that waits for its first snapshot may have voted, or not.
+            // An uninitialized replica has no hard state unless it has voted.
             None if apply.applied_index == 0 => HardState::default(),
             None => return Err(unreadable),
         };
@@ -78,7 +78,7 @@ impl LogStorage {
                 what: "its apply record (the truncated index is above the applied index)",
             });
         }
-        // The commit index is written only along with entries and votes; what was applied was surely committed.
+        // The commit index is not persisted on every change, but every applied entry is committed.
         hard_state.commit = hard_state.commit.max(apply.applied_index);
         let mut sizes = EntrySizes::default();
         sizes.append(0, log.sizes(id.0, disk_first.max(next), last_index + 1)?);
@@ -96,7 +96,7 @@ impl LogStorage {
             sizes,
             snapshot: None,
             snapshot_wanted: Cell::new(false),
-            read_room: Cell::new(None),
+            read_budget: Cell::new(None),
             reads: RefCell::default(),
             term_read: Cell::new(None),
         };
@@ -105,19 +105,19 @@ impl LogStorage {
         Ok(storage)
     }
 
-    /// The same log, just loaded, with a cache that counts towards `total`.
+    /// Makes the cache of a newly loaded log count towards the store-wide `total`.
     pub(crate) fn cached_within(self, total: CachedBytes) -> Self {
         Self { cache: LogCache::part_of(total), ..self }
     }
 
-    /// Stops the node if the log has a hole: it would acknowledge what it does not have.
+    /// Panics if the log has a gap, because the peer would acknowledge entries that it does not have.
     fn check(&self) {
         let (first, last) = (self.truncated_index + 1, self.last_index);
         assert!(first <= last + 1, "region {}: the log ends at {last}, before its first entry {first}", self.region);
         assert!(self.disk_first <= first, "region {}: log entries from index {first} are missing on disk", self.region);
     }
 
-    /// Adds what raft wants durable to the ready batch; from here on it can be read back, as raft requires.
+    /// Adds `entries` to the log batch and the cache. They can be read back immediately, as raft-rs requires.
     pub fn append(&mut self, entries: &[Entry], batch: &mut LogBatch) -> Result<(), StoreError> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
         let encoded = entries
@@ -141,7 +141,7 @@ impl LogStorage {
         batch.ops.push(LogOp::State { group: self.region.0, state: encode_hard_state(state) });
     }
 
-    /// Removes the entries up to `index` (inclusive), which every replica has, or has to get by a snapshot.
+    /// Removes the entries up to and including `index`. A replica that still needs them must get a snapshot.
     pub fn compact(&mut self, index: u64, term: u64, batch: &mut LogBatch) {
         if index <= self.truncated_index {
             return;
@@ -154,7 +154,7 @@ impl LogStorage {
         self.check();
     }
 
-    /// Removes what was compacted before this start, if a crash has brought it back.
+    /// Deletes compacted entries that are still on disk because a crash lost their deletion.
     pub fn compact_once_more(&mut self, batch: &mut LogBatch) {
         let first = self.truncated_index + 1;
         if self.disk_first < first {
@@ -164,7 +164,7 @@ impl LogStorage {
         }
     }
 
-    /// Begins anew after a snapshot: no entry before it is left.
+    /// Discards the whole log and restarts it at the snapshot's index.
     pub fn reset(&mut self, snapshot: &Snapshot, batch: &mut LogBatch) {
         self.remove(batch);
         let metadata = snapshot.get_metadata();
@@ -183,7 +183,7 @@ impl LogStorage {
         batch.ops.push(LogOp::Remove { group: self.region.0, first: self.disk_first, last: self.last_index });
     }
 
-    /// Whether raft wants a snapshot that is not there; it asks again.
+    /// Returns and clears the flag that Raft has requested a missing snapshot. Raft repeats the request.
     pub fn take_snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.take()
     }
@@ -193,22 +193,22 @@ impl LogStorage {
         self.snapshot = snapshot;
     }
 
-    /// Bytes that the log takes.
+    /// The size of the log in bytes.
     pub fn bytes(&self) -> u64 {
         self.sizes.of_first(u64::MAX)
     }
 
-    /// Bytes that the entries up to `index` take.
+    /// The size in bytes of the entries up to `index`.
     pub fn bytes_up_to(&self, index: u64) -> u64 {
         self.sizes.of_first(index.saturating_sub(self.truncated_index))
     }
 
-    /// Frees cached entries up to `up_to` beyond `bytes_max`.
+    /// Evicts cached entries, up to the index `up_to`, while the cache is larger than `bytes_max`.
     pub fn shrink_cache(&mut self, up_to: u64, bytes_max: usize) {
         self.cache.shrink(up_to, bytes_max);
     }
 
-    /// Bytes that the cache may keep, by the bounds of the region and of the store.
+    /// The number of bytes that the cache may hold under the per-region and per-store limits.
     pub(crate) fn cache_room(&self, config: &Config) -> usize {
         self.cache.room(config.store_cache_bytes_max()).min(config.cache_bytes_max)
     }
@@ -220,16 +220,16 @@ impl LogStorage {
 
     /// Limits what raft reads from disk for followers. The last message may exceed the limit.
     pub(crate) fn allow_reads(&mut self, bytes: usize) {
-        self.read_room.set(Some(bytes));
+        self.read_budget.set(Some(bytes));
     }
 
-    /// Allows no more such reads, and returns the last index and the size of each.
+    /// Sets the read budget to zero, and returns the last index and the size of each read that was charged to it.
     pub(crate) fn end_reads(&mut self) -> Vec<(u64, usize)> {
         self.allow_reads(0);
         self.reads.take()
     }
 
-    /// First and last entry that may be on disk.
+    /// The first and last index that may be on disk.
     pub fn on_disk(&self) -> (u64, u64) {
         (self.disk_first, self.last_index)
     }
@@ -279,8 +279,8 @@ impl Storage for LogStorage {
         let bytes_max = max_size.into().unwrap_or(u64::MAX);
         let cached = self.cache.first_index().unwrap_or(u64::MAX).max(low);
         let on_disk = high.min(cached);
-        // Only reads for followers can be put off.
-        let room = self.read_room.get().filter(|_| low < on_disk && context.can_async());
+        // Only reads for followers can be postponed.
+        let room = self.read_budget.get().filter(|_| low < on_disk && context.can_async());
         if room == Some(0) {
             return Err(raft::Error::Store(StorageError::LogTemporarilyUnavailable));
         }
@@ -290,7 +290,7 @@ impl Storage for LogStorage {
         }
         if let (Some(room), Some(last)) = (room, entries.last()) {
             let bytes = entries.iter().map(entry_bytes).sum();
-            self.read_room.set(Some(room.saturating_sub(bytes)));
+            self.read_budget.set(Some(room.saturating_sub(bytes)));
             self.reads.borrow_mut().push((last.index, bytes));
         }
         Ok(entries)
@@ -320,8 +320,8 @@ impl Storage for LogStorage {
         Ok(self.last_index)
     }
 
-    /// The snapshot on the shelf, if the peer `to` can use it: it is a member in it, and the log still has what
-    /// follows.
+    /// Returns the prepared snapshot if the peer `to` can use it: the peer is in the snapshot's membership, and the log
+    /// still has the entries after the snapshot.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let good = |snapshot: &&Snapshot| {
             let metadata = snapshot.get_metadata();
@@ -340,7 +340,7 @@ fn other(error: impl std::error::Error + Send + Sync + 'static) -> raft::Error {
     raft::Error::Store(StorageError::Other(Box::new(error)))
 }
 
-/// A region's members as raft knows them.
+/// Converts a region's peers to a Raft `ConfState`.
 pub(crate) fn conf_state(region: &Region) -> ConfState {
     let ids = |wanted: &[PeerRole]| -> Vec<u64> {
         let is_wanted = |peer: &&Peer| wanted.contains(&peer.role());
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_is_overruled_has_its_new_term() {
+    fn overwritten_entry_has_its_new_term() {
         let (mut storage, mut batch) = (load(12, 10, 12).unwrap(), LogBatch::default());
         assert_eq!(storage.term(15), Ok(7));
         storage.append(&[15, 16].map(|index| Entry { index, term: 8, ..Entry::default() }), &mut batch).unwrap();
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_not_whole_is_refused() {
+    fn incomplete_log_is_rejected_on_load() {
         assert_eq!(load(15, 10, 18).unwrap().hard_state.commit, 18);
         assert_eq!(load(15, 10, 12).unwrap().hard_state.commit, 15, "what was applied was committed");
         for (applied, commit) in [(21, 18), (15, 21)] {

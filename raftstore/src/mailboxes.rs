@@ -1,5 +1,5 @@
-//! Routing of messages to raft loops: each goes to the one that owns the region. A region stays with the loop that it
-//! was created in while the node runs; after a restart its id decides.
+//! Routes each message to the raft loop that owns its region. While the node runs, a region stays in the loop that
+//! created it. After a restart, the region id determines the loop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use crate::message::{Mailbox, Refused, StoreMessage};
 use crate::read_delegate::{ReadDelegate, ReadDelegates};
 use crate::store::Job;
 
-/// No region has this id. In `StoreMessage::Cleared` it says that jobs wait: that enum is public, and cannot grow.
-pub(crate) const JOBS_WAIT: RegionId = RegionId(0);
+/// A region id that is never allocated. `StoreMessage::Cleared` with this id signals pending recovery jobs. The enum is
+/// public, so a variant cannot be added for this.
+pub(crate) const JOBS_PENDING: RegionId = RegionId(0);
 
-/// Messages kept for regions to come; further ones push out the lowest region's.
+/// The maximum number of entries in `Mailboxes::early`. Beyond it, the message with the lowest region id is dropped.
 const EARLY_MESSAGES_MAX: usize = 1_024;
 
 /// The mailboxes of all raft loops of a store.
@@ -24,19 +25,19 @@ const EARLY_MESSAGES_MAX: usize = 1_024;
 pub struct Mailboxes {
     delegates: Arc<ReadDelegates>,
     by_loop: Vec<Mailbox>,
-    /// The last message to each region that this store does not have yet, since the split that creates it is not
-    /// applied here while its first leader campaigns already. All loops share it: the message arrives at the loop of
-    /// the region's id, and the region is created in that of its parent.
+    /// The latest message for each region that does not exist on this store yet. This happens when a new region
+    /// campaigns before this store has applied the split. All loops share the map, because the message is routed by
+    /// region id but the region is created in its parent's loop.
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
-    /// The steps of a recovery, by loop.
+    /// The pending recovery jobs of each loop.
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
-    /// Messages of other stores are dropped.
+    /// If set, messages from other stores are dropped.
     pub(crate) is_isolated: AtomicBool,
-    /// No snapshot may replace data.
+    /// If set, incoming snapshots are rejected.
     pub(crate) refuses_snapshots: AtomicBool,
 }
 
-/// Wakes a raft loop for a proposal that was left quietly.
+/// A guard that wakes the raft loop when it is dropped, for a proposal that was queued without a wake-up.
 pub(crate) struct WakeOnDrop<'a> {
     mailbox: &'a Mailbox,
     delegate: Option<Arc<ReadDelegate>>,
@@ -73,7 +74,7 @@ impl Mailboxes {
         self.of_loop(self.slot_of(region))
     }
 
-    /// The number of that loop. Retired replicas count, too.
+    /// The index of the loop that owns `region`, or would own it. Retired replicas are included.
     pub(crate) fn slot_of(&self, region: RegionId) -> usize {
         if self.by_loop.len() == 1 {
             return 0;
@@ -82,15 +83,15 @@ impl Mailboxes {
         slot.unwrap_or_else(|| home_loop(region, self.by_loop.len()))
     }
 
-    /// Leaves a job for a loop. It is dropped if the loop has ended.
+    /// Queues a job for a loop. The job is dropped if the loop has exited.
     pub(crate) fn submit(&self, slot: usize, job: Job) {
         self.jobs.lock().entry(slot).or_default().push(job);
-        if self.of_loop(slot).push(StoreMessage::Cleared(JOBS_WAIT)).is_err() {
+        if self.of_loop(slot).push(StoreMessage::Cleared(JOBS_PENDING)).is_err() {
             self.take_jobs(slot);
         }
     }
 
-    /// Removes the jobs that were left for a loop.
+    /// Removes and returns the jobs that are queued for a loop.
     pub(crate) fn take_jobs(&self, slot: usize) -> Vec<Job> {
         self.jobs.lock().remove(&slot).unwrap_or_default()
     }
@@ -99,15 +100,15 @@ impl Mailboxes {
         self.by_loop.get(slot).expect("a store has at least one raft loop, as Config::check demands")
     }
 
-    /// Leaves a proposal for `region`; its loop is woken when the result is dropped. As long as the region's entries
-    /// under way keep it from being taken up, nobody is woken for it: their commit does that.
+    /// Queues a proposal for `region`. Dropping the returned guard wakes the loop, unless the proposal has to wait for
+    /// entries in flight. In that case, the commit of those entries wakes the loop.
     pub(crate) fn offer_proposal(&self, region: RegionId, message: StoreMessage) -> Result<WakeOnDrop<'_>, Refused> {
         let delegate = self.delegates.get(region).ok();
         let mailbox = delegate.as_ref().map_or_else(|| self.of(region), |delegate| self.of_loop(delegate.slot()));
         mailbox.offer_unless(message, || true).map(|()| WakeOnDrop { mailbox, delegate })
     }
 
-    /// Keeps a message that the loop `slot` has no peer for.
+    /// Saves a message for a region that has no peer in the loop `slot`.
     pub(crate) fn keep_early(&self, region: RegionId, message: RaftMessage, slot: usize) {
         {
             let mut early = self.early.lock();
@@ -116,22 +117,23 @@ impl Mailboxes {
                 early.pop_first();
             }
         }
-        // Another loop may have created the region since the message was routed, and looked for it too soon.
+        // Another loop may have created the region after the message was routed, and checked `early` before the insert
+        // above.
         let owner = self.delegates.get(region).ok().map(|delegate| delegate.slot()).filter(|owner| *owner != slot);
         if let Some(owner) = owner
             && let Some(message) = self.take_early(region)
         {
-            // A full mailbox loses the message; raft repeats what matters.
+            // If the mailbox is full, the message is dropped, and Raft retransmits as needed.
             let _ = self.of_loop(owner).offer(StoreMessage::Raft(message));
         }
     }
 
-    /// Removes the message that was kept for `region`.
+    /// Removes and returns the message that was saved for `region`.
     pub(crate) fn take_early(&self, region: RegionId) -> Option<RaftMessage> {
         self.early.lock().remove(&region)
     }
 
-    /// All of them.
+    /// The mailboxes of all loops.
     pub(crate) fn all(&self) -> &[Mailbox] {
         &self.by_loop
     }

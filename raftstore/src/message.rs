@@ -1,5 +1,6 @@
-//! The mailbox of a raft loop, and its messages: from other stores, request threads, its apply loop, the operator.
-//! It holds them in order; from outside it takes a bounded number, from inside all.
+//! The mailbox of a raft loop and its message types. Messages come from other stores, request threads, the apply loop
+//! and the operator, and are delivered in order. External messages are rejected when the mailbox is full. Internal
+//! messages are always accepted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
@@ -20,17 +21,17 @@ use crate::waker::Waker;
 /// A message to a raft loop.
 #[derive(Debug)]
 pub enum StoreMessage {
-    /// From a peer on another store.
+    /// A Raft message from a peer on another store.
     Raft(RaftMessage),
-    /// Replicate this.
+    /// Replicate a write.
     Propose(Proposal, Waiter),
-    /// Report when a view taken from then on holds every write acknowledged before now.
+    /// A ReadIndex request. It completes when a new view would contain every write acknowledged before the request.
     Read(ReadRequest),
-    /// The region's lease runs out and reads go on: renew it.
+    /// Renew the region's lease, which is about to expire while reads continue.
     RenewLease(RegionId),
-    /// A follower serves a read: it is to know at once what is committed.
+    /// Send the commit index to the followers immediately, because a follower read is waiting for it.
     BroadcastCommit(RegionId),
-    /// Messages to this store were lost.
+    /// Messages to the given store were lost.
     Unreachable(StoreId),
     /// Entries were applied.
     Applied(Vec<Applied>),
@@ -40,32 +41,33 @@ pub enum StoreMessage {
     RaiseSafePoint(RegionId, u64, Waiter),
     /// Change a region's members.
     ChangeMembers(MembersRequest, Waiter),
-    /// Merge a region into its neighbour.
+    /// Merge a region into an adjacent region.
     Merge(MergeRequest, Waiter),
-    /// To a target: take a prepared source, if you lead.
+    /// Sent to the target of a merge: if the peer is the leader, it proposes to commit the merge of the prepared
+    /// source.
     CommitMerge(Box<CommitMergeRequest>),
-    /// To a source: its target wants its place here.
+    /// Sent to the source of a merge: the target needs the source's key range on this store.
     Claim(Box<Claim>),
-    /// To a target: the source that it claimed is out of the way.
+    /// Sent to the target of a merge: the source peer that it claimed is now frozen.
     PeerFrozen {
-        /// The target.
+        /// The target region.
         target: RegionId,
-        /// The source.
+        /// The frozen source peer.
         frozen: Box<FrozenPeer>,
-        /// Whether the target's log claimed it, and not a snapshot.
+        /// True if the claim came from the target's log, false if it came from a snapshot.
         by_log: bool,
     },
-    /// To a source: the snapshot that claimed it is not needed.
+    /// Sent to the source of a merge: the snapshot that claimed its range is no longer needed.
     UnfreezePeer(RegionId),
-    /// To a source: it is merged, and stands so in its record.
+    /// Sent to the source of a merge: the merge is complete and is stored in the source's region record.
     Merged(RegionId, Successor),
     /// A snapshot has arrived and is durable.
     Snapshot(Box<ArrivedSnapshot>),
-    /// A snapshot that raft asked for is ready, or could not be made.
+    /// A snapshot that Raft requested was generated, or the generation failed.
     SnapshotMade {
         /// The region.
         region: RegionId,
-        /// The snapshot.
+        /// The snapshot, or `None` after a failure.
         snapshot: Option<RegionSnapshot>,
     },
     /// A snapshot has been sent, or has failed.
@@ -74,28 +76,28 @@ pub enum StoreMessage {
         region: RegionId,
         /// The peer that it was sent to.
         peer: PeerId,
-        /// Whether the peer's store has all of it.
+        /// Whether the peer's store received the whole snapshot.
         arrived: bool,
     },
-    /// The data of a removed replica is gone.
+    /// The data of a removed replica has been deleted.
     Cleared(RegionId),
-    /// Give the leadership of a region to the peer on `to`, or to the best follower.
+    /// Transfer the leadership of a region.
     TransferLeader {
         /// The region.
         region: RegionId,
-        /// The store that is to lead it; `None` = the follower that is furthest.
+        /// The store of the new leader. `None` selects the most up-to-date follower.
         to: Option<StoreId>,
-        /// Receives whether the transfer began; that it was done shows in the region's status.
+        /// Receives whether the transfer started. The region's status shows when it has finished.
         done: oneshot::Sender<Result<(), RegionError>>,
     },
     /// Report the progress of a region's peers.
     Progress {
         /// The region, which this store leads.
         region: RegionId,
-        /// Receives what the leader knows of each peer.
+        /// Receives the replication progress of each peer.
         done: oneshot::Sender<Result<Vec<PeerProgress>, RegionError>>,
     },
-    /// End the loop.
+    /// Stop the loop.
     Stop,
 }
 
@@ -106,11 +108,11 @@ pub struct Mailbox {
     waker: Arc<Waker>,
     waiting: Arc<AtomicUsize>,
     waiting_max: usize,
-    /// Proposals wait for the batch in flight, whose end wakes the loop.
+    /// Set while new proposals wait for the batch in flight. The commit of that batch wakes the loop.
     is_paced: Arc<AtomicBool>,
 }
 
-/// The receiving end.
+/// The receiving end of a raft loop's mailbox.
 #[derive(Debug)]
 pub struct MailboxReceiver {
     receiver: Receiver<StoreMessage>,
@@ -118,7 +120,7 @@ pub struct MailboxReceiver {
     waiting: Arc<AtomicUsize>,
 }
 
-/// A mailbox that takes `waiting_max` messages from outside before it refuses.
+/// Creates a mailbox that rejects external messages while `waiting_max` messages are queued.
 pub fn mailbox(waiting_max: usize) -> (Mailbox, MailboxReceiver) {
     let (sender, receiver) = crossbeam_channel::unbounded();
     let (waker, waiting) = (Arc::new(Waker::default()), Arc::new(AtomicUsize::new(0)));
@@ -128,31 +130,32 @@ pub fn mailbox(waiting_max: usize) -> (Mailbox, MailboxReceiver) {
 }
 
 impl Mailbox {
-    /// Leaves a message, unless the mailbox is full or its loop has ended.
+    /// Queues a message and wakes the loop. Fails if the mailbox is full or the loop has exited.
     pub fn offer(&self, message: StoreMessage) -> Result<(), Refused> {
         self.offer_unless(message, || false)
     }
 
-    /// As [`Mailbox::offer`], but the loop is not woken for it if, once it has been left, `can_wait` says so.
+    /// Like [`Mailbox::offer`], but does not wake the loop if `can_wait` returns true. `can_wait` is called after the
+    /// message is queued.
     pub fn offer_unless(&self, message: StoreMessage, can_wait: impl FnOnce() -> bool) -> Result<(), Refused> {
         if self.waiting.load(Ordering::Relaxed) >= self.waiting_max {
             return Err(Refused::Full);
         }
-        self.leave(message)?;
+        self.push_to_queue(message)?;
         self.wake_unless(can_wait);
         Ok(())
     }
 
-    /// Wakes the loop for the messages that were left, unless `can_wait` says so.
+    /// Wakes the loop to process the queued messages, unless `can_wait` returns true.
     pub(crate) fn wake_unless(&self, can_wait: impl FnOnce() -> bool) {
-        // What `can_wait` sees was so after the messages were there.
+        // The fence orders the loads in `can_wait` after the messages were queued.
         fence(Ordering::SeqCst);
         if !can_wait() {
             self.waker.wake();
         }
     }
 
-    /// Set by the loop, which looks at its mailbox again before it sleeps.
+    /// Only the loop calls this. It must check its mailbox again before it sleeps.
     pub(crate) fn set_paced(&self, is_paced: bool) {
         self.is_paced.store(is_paced, Ordering::SeqCst);
     }
@@ -161,30 +164,32 @@ impl Mailbox {
         self.is_paced.load(Ordering::SeqCst)
     }
 
-    /// Leaves the wake-up for a proposal to this thread's burst. False if there is none.
+    /// Postpones the wake-up until this thread's burst of proposals ends. Returns false if the thread is not in a
+    /// burst.
     pub(crate) fn postpone_wake(&self) -> bool {
         crate::burst::postpone(&self.waker)
     }
 
-    /// Leaves a message that must not be refused for want of room: what the loop itself has under way bounds these.
+    /// Queues an internal message even if the mailbox is full. The loop's own work in flight bounds the number of these
+    /// messages.
     pub fn push(&self, message: StoreMessage) -> Result<(), Refused> {
-        self.leave(message)?;
+        self.push_to_queue(message)?;
         self.waker.wake();
         Ok(())
     }
 
-    fn leave(&self, message: StoreMessage) -> Result<(), Refused> {
+    fn push_to_queue(&self, message: StoreMessage) -> Result<(), Refused> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.sender.send(message).map_err(|_| Refused::Ended)
     }
 }
 
-/// Reason for which a mailbox did not take a message, which is dropped.
+/// The reason why a mailbox rejected a message. The message is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// Too many wait.
+    /// Too many messages are queued.
     Full,
-    /// The loop has ended.
+    /// The loop has exited.
     Ended,
 }
 
@@ -201,19 +206,20 @@ impl From<Refused> for RegionError {
 }
 
 impl MailboxReceiver {
-    /// The next message, if one is there.
+    /// Returns the next message without blocking.
     pub fn try_next(&self) -> Option<StoreMessage> {
         let message = self.receiver.try_recv().ok()?;
         self.waiting.fetch_sub(1, Ordering::Relaxed);
         Some(message)
     }
 
-    /// Lets senders wake the caller, who sleeps in `poller` from now on.
+    /// Makes senders wake `poller`, in which the raft loop sleeps from now on.
     pub(crate) fn connect_waker(&self, poller: &dyn Poller) {
         self.waker.connect(poller.waker());
     }
 
-    /// The next message, after what `poller` has read; waits there at most `timeout` for it, perhaps less.
+    /// Polls the network and returns the next message. If the mailbox is empty, sleeps in `poller` for at most
+    /// `timeout`, and may return early.
     pub fn next_within(&self, poller: &mut dyn Poller, timeout: Duration) -> Option<StoreMessage> {
         let mut message = self.try_next();
         if message.is_some() || timeout.is_zero() {
@@ -225,7 +231,7 @@ impl MailboxReceiver {
         message.or_else(|| self.try_next())
     }
 
-    /// Messages that wait.
+    /// The number of queued messages.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Ordering::Relaxed)
     }
@@ -236,10 +242,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_woken_for_what_can_wait() {
+    fn message_that_can_wait_does_not_wake_the_loop() {
         let (mailbox, receiver) = mailbox(10);
         let look = || {
-            // From here on, senders see that the loop waits.
+            // From here on, senders see that the loop is waiting.
             mailbox.offer_unless(StoreMessage::Stop, || true).unwrap();
             assert!(receiver.waker.is_waiting());
             mailbox.offer_unless(StoreMessage::Stop, || false).unwrap();

@@ -112,7 +112,7 @@ pub fn open<E: Engine>(
         let apply = ApplyRecord::load(&view, id)?;
         if let Some((context, peers, applier)) = sets.get_mut(home_loop(id, config.raft_loops)) {
             let mut peer = Peer::load(context, record.region, &apply, now)?;
-            peer.delegate().begin_anew(load_snapshot_epoch(&view, id)?);
+            peer.delegate().set_known_since(load_snapshot_epoch(&view, id)?);
             delegates.marks().load(&view, id)?;
             applier.insert(peer.region().clone(), apply);
             prepared.iter().for_each(|prepared| applier.resume_merge(id, prepared.clone()));

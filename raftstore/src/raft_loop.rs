@@ -1,5 +1,6 @@
-//! A raft loop's thread. Each iteration takes everything that has arrived, writes all regions' logs with one sync, and
-//! sends what had to wait for it. Whatever arrives during the sync belongs to the next iteration.
+//! The thread of a raft loop. Each iteration processes the queued messages, writes the logs of all its regions with one
+//! sync, and then sends the messages that depend on that write. Messages that arrive during the sync are processed in
+//! the next iteration.
 
 use std::sync::Arc;
 
@@ -16,29 +17,29 @@ use crate::store::Store;
 use crate::write_times::LogWrites;
 use crate::{Clock, StoreError};
 
-/// Most messages taken in by one iteration: bounds the time between two syncs.
+/// The maximum number of messages that one iteration processes. This bounds the time between two syncs.
 const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
 
-/// Parts of a raft loop.
+/// A raft loop and the resources that it uses.
 #[derive(Debug)]
 pub struct RaftLoop<E> {
-    /// Its regions.
+    /// The peers that this loop owns.
     pub store: Store,
-    /// The messages to it.
+    /// The receiving end of the loop's mailbox.
     pub mailbox: MailboxReceiver,
-    /// Sleeps until there is one, and reads from the network.
+    /// Reads from the network, and blocks the thread while there is no message.
     pub(crate) poller: Box<dyn Poller>,
-    /// The sending end of that, for those who report to it.
+    /// The sending end of the loop's mailbox, through which snapshot transfers report their results.
     pub reports: Mailbox,
     /// The store's raft log.
     pub log: Arc<dyn RaftLog>,
-    /// The way to other stores.
+    /// Sends messages to other stores.
     pub network: Arc<dyn Network>,
     /// Queue of entries to be applied.
     pub(crate) apply: ApplyDispatcher<E>,
-    /// Bytes in that queue beyond which incoming entries are dropped.
+    /// Incoming appends are dropped while the apply queue holds more than this many bytes.
     pub(crate) apply_queue_bytes_max: usize,
-    /// The time.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Metrics, which all raft loops share.
     pub metrics: Arc<RaftMetrics>,
@@ -47,10 +48,10 @@ pub struct RaftLoop<E> {
 }
 
 impl<E: Engine> RaftLoop<E> {
-    /// Runs until it is stopped.
+    /// Runs the loop until it receives [`StoreMessage::Stop`].
     ///
     /// # Errors
-    /// If the disk fails or a peer's state is broken: the node must stop.
+    /// If the disk fails or a peer's state is corrupt. The node must then stop.
     pub fn run(mut self) -> Result<(), StoreError> {
         self.mailbox.connect_waker(self.poller.as_ref());
         let mut batch = ReadyBatch::default();
@@ -64,7 +65,7 @@ impl<E: Engine> RaftLoop<E> {
         Ok(())
     }
 
-    /// Waits for something to do, and takes in everything that has arrived. False = stop.
+    /// Waits for a message or a timer, then processes the queued messages. Returns false if the loop must stop.
     fn take_in(&mut self) -> Result<bool, StoreError> {
         let now = self.clock.now();
         let idle = if self.store.has_work() { std::time::Duration::ZERO } else { self.store.next_tick().since(now) };
@@ -82,7 +83,7 @@ impl<E: Engine> RaftLoop<E> {
             {
                 stopwatch.taken_in(&self.log_writes);
             }
-            if self.apply.sheds(&message, self.apply_queue_bytes_max) {
+            if self.apply.should_drop(&message, self.apply_queue_bytes_max) {
                 self.metrics.appends_dropped.inc();
             } else {
                 self.store.handle(message, now)?;
@@ -124,7 +125,7 @@ impl<E: Engine> RaftLoop<E> {
         Ok(())
     }
 
-    /// Stamps the writes whose entries go to apply now.
+    /// Records the commit time in the stopwatch of each write in `tasks`.
     fn note_committed(&self, tasks: &mut [ApplyTask]) {
         let mut now = None;
         for task in tasks {

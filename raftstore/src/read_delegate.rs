@@ -1,10 +1,10 @@
-//! The read delegate of a region: what the threads that serve requests know of it. That is who leads, under which term
-//! and epoch, and until when reads are safe. The raft loop writes it, everybody reads it, nobody waits.
+//! A read delegate publishes a region's leader, term, epoch and lease to the threads that serve requests. The raft loop
+//! writes the delegate, and request threads read it without blocking.
 //!
-//! Lease reads are right because of the order of steps. A reader loads the state, then the lease, takes its view, and
-//! checks that the state is still the same. The raft loop ends the lease *before* it sends any message of that ready
-//! batch, and data is in the engine before its writer gets a response. So a view taken under a valid lease holds every
-//! write that was acknowledged before the read began.
+//! Lease reads depend on the order of these steps. A reader loads the state, loads the lease, takes its view, and
+//! checks that the state has not changed. The raft loop expires the lease *before* it sends any message of the same
+//! ready batch, and a write is in the engine before it is acknowledged. A view taken under a valid lease therefore
+//! contains every write that was acknowledged before the read began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,52 +34,52 @@ use crate::safe_point::SafePoint;
 use crate::time::WallLead;
 use crate::{Clock, MonotonicTime, RegionError, RegionExt};
 
-/// Most neighbours returned at once to a client with an older region.
+/// The maximum number of adjacent regions that are added to an `EpochNotMatch` error.
 const NEIGHBOURS_MAX: usize = 16;
 
-/// Part of a peer in its group.
+/// The role of a peer in its Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
+    /// The peer is the leader.
     Leader,
-    /// It follows, or looks for a leader.
+    /// The peer follows a leader, or does not know one yet.
     Follower,
-    /// It campaigns.
+    /// The peer is campaigning.
     Candidate,
 }
 
-/// A peer's role and region, which change together and seldom.
+/// A peer's role and region metadata. The state changes rarely and is replaced as a whole.
 #[derive(Clone, Debug)]
 pub struct DelegateState {
-    /// The region as applied here.
+    /// The region metadata that this peer has applied.
     pub region: Arc<Region>,
     /// This store's peer.
     pub peer: Peer,
-    /// This peer's part.
+    /// The peer's role.
     pub role: Role,
-    /// raft's term.
+    /// The Raft term.
     pub term: u64,
     /// The leader, if one is known.
     pub leader: Option<Peer>,
 }
 
-/// Destination of a request, as its sender knows it.
+/// The routing information and flags that a client sends with a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RequestContext {
-    /// The region asked.
+    /// The requested region.
     pub region_id: RegionId,
-    /// The region's epoch as the client knows it; `None` = it makes no claim.
+    /// The region epoch known to the client. `None` skips the check.
     pub epoch: Option<RegionEpoch>,
-    /// The peer that the client means; `None` = it makes no claim.
+    /// The peer that the client addresses. `None` skips the check.
     pub peer: Option<Peer>,
-    /// The term as the client knows it; 0 = it makes no claim.
+    /// The term known to the client. 0 skips the check.
     pub term: u64,
-    /// The request reads, and a follower or learner may serve it, at the leader's read index.
+    /// A follower or learner may serve this read, at the leader's read index.
     pub replica_read: bool,
-    /// The request reads in the past, and any replica may serve it alone that knows its timestamp to be resolved.
-    /// Comes with `replica_read`, for where none does.
+    /// Any replica may serve this read locally if its resolved timestamp covers the read timestamp. `replica_read` is
+    /// set too, as the fallback.
     pub stale_read: bool,
-    /// The request may add data although disks are nearly full: its client says that it helps.
+    /// The client allows this request to add data even if disks are nearly full.
     pub allowed_on_full: bool,
 }
 
@@ -89,23 +89,23 @@ pub struct ReadDelegate {
     slot: usize,
     state: ArcSwap<DelegateState>,
     lease_until: AtomicU64,
-    /// Its raft loop's.
+    /// The wall clock offset that the owning raft loop last observed.
     wall_lead: Arc<WallLead>,
-    /// Its store's.
+    /// The store's list of newly led regions.
     new_leaders: Arc<NewLeaders>,
     state_changes: Arc<AtomicU64>,
     renewal_asked: AtomicBool,
-    /// The region into which this one is being merged; 0 = none.
+    /// The id of the target region while this region is being merged, or else 0.
     merging_into: AtomicU64,
-    /// Version and membership version with which the replica was created, or of its last snapshot.
+    /// The epoch (`version`, `conf_ver`) at the replica's creation or last snapshot.
     known_since: (AtomicU64, AtomicU64),
     pipeline_full: AtomicBool,
     short_of_room: AtomicBool,
     size: SizeGauge,
     hibernated: AtomicBool,
-    /// The replica has long been out of touch with its group.
+    /// The replica has had no contact with its Raft group for a long time.
     stray: AtomicBool,
-    /// A recovery has retired the replica: it only keeps its range taken.
+    /// A recovery has retired the replica. It remains only to reserve its key range.
     retired: AtomicBool,
     applied: AtomicU64,
     written: AtomicU64,
@@ -118,7 +118,7 @@ pub struct ReadDelegate {
 }
 
 impl ReadDelegate {
-    /// The delegate, without a lease yet, of a region that the loop `slot` owns.
+    /// Creates a delegate without a lease, for a region that the raft loop `slot` owns.
     pub fn new(slot: usize, state: DelegateState) -> Self {
         let epoch = state.region.epoch();
         Self {
@@ -147,13 +147,13 @@ impl ReadDelegate {
         }
     }
 
-    /// The same, whose lease also hangs on what its raft loop saw of the wall clock.
+    /// Makes the lease valid only while the wall clock offset matches `wall_lead`.
     #[must_use]
     pub fn with_wall_lead(self, wall_lead: Arc<WallLead>) -> Self {
         Self { wall_lead, ..self }
     }
 
-    /// The raft loop that owns the region.
+    /// The index of the raft loop that owns the region.
     pub fn slot(&self) -> usize {
         self.slot
     }
@@ -167,30 +167,30 @@ impl ReadDelegate {
         self.retired.store(true, Ordering::SeqCst);
     }
 
-    /// The state now.
+    /// The current state.
     pub fn state(&self) -> Guard<Arc<DelegateState>> {
         self.state.load()
     }
 
-    /// Whether `seen` is still the state.
+    /// Whether `seen` is still the current state.
     pub fn is_still(&self, seen: &Arc<DelegateState>) -> bool {
         Arc::ptr_eq(&self.state.load(), seen)
     }
 
-    /// End of the lease: until then reads need not ask the quorum.
+    /// The expiry time of the lease. Until then, reads need no ReadIndex.
     pub fn lease_until(&self) -> MonotonicTime {
         MonotonicTime(self.lease_until.load(Ordering::SeqCst))
     }
 
-    /// Time left of the lease, by both clocks; `None` if it has ended.
+    /// The remaining time of the lease. `None` if the lease has expired or the wall clock has jumped.
     pub fn lease_left(&self, clock: &dyn Clock) -> Option<Duration> {
-        // In this order: a loop that sees the wall clock step ends the leases before it takes the step for granted.
+        // Check the offset first: after a clock jump, the raft loop expires the leases before it stores the new offset.
         let is_still = self.wall_lead.is_still(clock.wall_lead());
         let left = self.lease_until().since(clock.now());
         (is_still && !left.is_zero()).then_some(left)
     }
 
-    /// Ends the lease, then replaces the state. For the raft loop only.
+    /// Expires the lease, then replaces the state. Only the raft loop may call this.
     pub fn set_state(&self, state: DelegateState) {
         self.lease_until.store(0, Ordering::SeqCst);
         let led = (state.role == Role::Leader).then(|| state.region.region_id());
@@ -203,13 +203,13 @@ impl ReadDelegate {
         Self { new_leaders: store.new_leaders.clone(), state_changes: store.state_changes.clone(), ..self }
     }
 
-    /// Extends the lease until `until`; a time that has passed ends it. For the raft loop only.
+    /// Sets the expiry time of the lease. A past time expires the lease. Only the raft loop may call this.
     pub fn set_lease(&self, until: MonotonicTime) {
         self.lease_until.store(until.0, Ordering::SeqCst);
         self.renewal_asked.store(false, Ordering::Relaxed);
     }
 
-    /// The region's size, about.
+    /// The region's approximate size.
     pub fn size(&self) -> &SizeGauge {
         &self.size
     }
@@ -219,66 +219,67 @@ impl ReadDelegate {
         &self.load
     }
 
-    /// The region into which this one is being merged, if it is: it serves nobody meanwhile.
+    /// The target region, if this region is being merged. The region rejects requests during the merge.
     pub fn merging_into(&self) -> Option<RegionId> {
         Some(RegionId(self.merging_into.load(Ordering::SeqCst))).filter(|into| into.0 != 0)
     }
 
-    /// Says into which region this one is being merged. For the raft loop only, before it changes the state.
+    /// Sets the target region of a merge. Only the raft loop may call this, before it changes the state.
     pub fn set_merging_into(&self, into: Option<RegionId>) {
         self.merging_into.store(into.map_or(0, |into| into.0), Ordering::SeqCst);
     }
 
-    /// The epoch from which on all changes of this replica came by its log. For the raft loops only.
+    /// The epoch since which every change to this replica was applied from its log. For the raft loops only.
     pub(crate) fn known_since(&self) -> RegionEpoch {
         let (version, conf_ver) = &self.known_since;
         RegionEpoch { version: version.load(Ordering::SeqCst), conf_ver: conf_ver.load(Ordering::SeqCst) }
     }
 
-    /// The replica begins anew with this epoch, after a snapshot.
-    pub(crate) fn begin_anew(&self, epoch: RegionEpoch) {
+    /// Sets `known_since` to the epoch of the replica's last snapshot.
+    pub(crate) fn set_known_since(&self, epoch: RegionEpoch) {
         self.known_since.0.store(epoch.version, Ordering::SeqCst);
         self.known_since.1.store(epoch.conf_ver, Ordering::SeqCst);
     }
 
-    /// Whether the caller is the first since the last renewal to ask for another.
+    /// Requests a lease renewal. Returns true for the first caller since the last renewal.
     pub fn ask_renewal(&self) -> bool {
         !self.renewal_asked.swap(true, Ordering::Relaxed)
     }
 
-    /// Says whether the pipeline is full, so that proposals wait until entries are committed. For the raft loop only.
+    /// Sets the flag that [`ReadDelegate::is_pipeline_full`] returns. Only the raft loop may call this.
     pub fn set_pipeline_full(&self, is_full: bool) {
         self.pipeline_full.store(is_full, Ordering::SeqCst);
     }
 
-    /// Whether the pipeline is full, so that proposals wait until entries are committed.
+    /// Whether the number of uncommitted entries is at its limit, so that new proposals wait for a commit.
     pub fn is_pipeline_full(&self) -> bool {
         self.pipeline_full.load(Ordering::SeqCst)
     }
 
-    /// Publishes whether too few members have room on their disks.
+    /// Publishes whether too few members have free disk space.
     pub(crate) fn set_short_of_room(&self, is_short: bool) {
         self.short_of_room.store(is_short, Ordering::Relaxed);
     }
 
-    /// Whether too few members have room on their disks, as its leader found.
+    /// Whether the leader has found that too few members have free disk space.
     pub(crate) fn is_short_of_room(&self) -> bool {
         self.short_of_room.load(Ordering::Relaxed)
     }
 
-    /// Publishes how far the log has come, for status pages.
+    /// Publishes the applied, committed and last index, for status pages.
     pub fn set_progress(&self, applied: u64, committed: u64, last: u64) {
         self.applied.store(applied, Ordering::Relaxed);
         self.committed.store(committed, Ordering::Relaxed);
         self.last.store(last, Ordering::Relaxed);
     }
 
-    /// Publishes up to where all followers that answer know of commits, as far as this leader knows.
+    /// Publishes the commit index that all responsive followers are known to have received.
     pub fn set_followers_committed(&self, index: u64) {
         self.followers_committed.store(index, Ordering::Relaxed);
     }
 
-    /// Up to where all followers that answer know of commits. It may lag behind, and then the index is sent once more.
+    /// The commit index that all responsive followers have received. The value may be stale, in which case the commit
+    /// index is sent again.
     pub fn followers_committed(&self) -> u64 {
         self.followers_committed.load(Ordering::Relaxed)
     }
@@ -296,7 +297,7 @@ impl ReadDelegate {
         self.stray.load(Ordering::Relaxed)
     }
 
-    /// Publishes which entry wrote data last, as far as is known; 0 adds nothing.
+    /// Publishes the index of the last entry that wrote data. A lower index, such as 0, is ignored.
     pub fn set_written(&self, index: u64) {
         self.written.fetch_max(index, Ordering::Relaxed);
     }
@@ -319,28 +320,28 @@ impl ReadDelegate {
     }
 }
 
-/// A region as its store sees it, for people and tools.
+/// The status of a region on one store, for operators and tools.
 #[derive(Clone, Debug)]
 pub struct RegionStatus {
     /// Role, term, leader, range and members.
     pub state: Arc<DelegateState>,
     /// Last entry applied.
     pub applied_index: u64,
-    /// The last entry among these that wrote data, since this process began; 0 = none.
+    /// The index of the last applied entry that wrote data since the process started, or 0.
     pub written_index: u64,
     /// Last entry known to be committed.
     pub committed_index: u64,
     /// Last entry of the log.
     pub last_index: u64,
-    /// Whether it is hibernated here: nobody has used it for long.
+    /// Whether the replica is hibernated because the region has been idle.
     pub is_hibernated: bool,
     /// Milliseconds of lease left; 0 if none is held.
     pub lease_ms: u64,
-    /// Its size, about, if anybody looked.
+    /// The approximate size, if it has been measured.
     pub size: Option<RegionSize>,
-    /// Its load here, since this process came to have it.
+    /// The load on this replica since the process loaded or created it.
     pub load: LoadTotals,
-    /// The region into which it is being merged.
+    /// The target region, if this region is being merged.
     pub merging_into: Option<RegionId>,
 }
 
@@ -364,7 +365,7 @@ pub struct ReadDelegates {
     table: RwLock<Table>,
 }
 
-/// Regions and admissions under one lock, so that a replica is admitted or not at one moment.
+/// The delegates and the admissions share one lock, so that admitting a replica is atomic.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     pub(crate) delegates: BTreeMap<RegionId, Arc<ReadDelegate>>,
@@ -372,12 +373,12 @@ pub(crate) struct Table {
 }
 
 impl ReadDelegates {
-    /// No region yet.
+    /// Creates an empty set of delegates.
     pub fn new(store: StoreId) -> Self {
         Self::with_safe_point(store, SafePoint::default())
     }
 
-    /// No region yet, on a store that has heard of a safe point.
+    /// Creates an empty set of delegates with the given GC safe point.
     pub fn with_safe_point(store: StoreId, safe_point: SafePoint) -> Self {
         Self {
             store,
@@ -434,12 +435,12 @@ impl ReadDelegates {
         &self.catch_up_bytes
     }
 
-    /// Bytes of all logs together, if it is less than the settings allow.
+    /// A limit on the total bytes of all Raft logs. It applies only if it is below the configured limit.
     pub(crate) fn log_limit(&self) -> &AtomicU64 {
         &self.log_limit
     }
 
-    /// Held while the store's own record of the safe point is written, so that it never falls.
+    /// The lock held while the store's safe point record is written, so that the stored value never decreases.
     pub(crate) fn storing_safe_point(&self) -> &Mutex<()> {
         &self.storing_safe_point
     }
@@ -491,32 +492,32 @@ impl ReadDelegates {
         self.table.read().delegates.values().filter(|it| !it.is_retired()).cloned().collect()
     }
 
-    /// The region whose range holds `key` (encoded as region bounds are), if one here does.
+    /// The delegate of the local region that contains `key`. The key uses the encoding of region boundaries.
     pub fn holding(&self, key: &[u8]) -> Option<Arc<ReadDelegate>> {
         let holds = |delegate: &&Arc<ReadDelegate>| delegate.state().region.range().contains(key);
         self.table.read().delegates.values().find(holds).filter(|it| !it.is_retired()).cloned()
     }
 
-    /// Adds, for a client whose region is an older one, the regions that lie behind the one that is here now: most
-    /// likely they were split off from it since.
+    /// If the client's epoch is stale, adds the following adjacent regions to an `EpochNotMatch` error. They were most
+    /// likely split off from the requested region.
     fn with_neighbours(&self, error: RegionError, known: RegionEpoch) -> RegionError {
         let RegionError::EpochNotMatch { mut current } = error else { return error };
         let Some(last) = current.last().filter(|last| last.epoch().version > known.version) else {
             return RegionError::EpochNotMatch { current };
         };
         let splits = usize::try_from(last.epoch().version - known.version).unwrap_or(usize::MAX);
-        let mut wanted = last.end_key.clone();
-        let behind: BTreeMap<_, _> =
+        let mut next_start = last.end_key.clone();
+        let regions_by_start: BTreeMap<_, _> =
             self.all().iter().map(|delegate| delegate.state().region.clone()).map(by_start).collect();
         for _ in 0..splits.min(NEIGHBOURS_MAX) {
-            let Some(next) = behind.get(&wanted).filter(|_| !wanted.is_empty()) else { break };
+            let Some(next) = regions_by_start.get(&next_start).filter(|_| !next_start.is_empty()) else { break };
             current.push(Region::clone(next));
-            wanted = next.end_key.clone();
+            next_start = next.end_key.clone();
         }
         RegionError::EpochNotMatch { current }
     }
 
-    /// Finds the delegate of a replica, leader or not, and checks that this store is meant.
+    /// Checks that the request is addressed to this store, and returns the replica's delegate regardless of its role.
     ///
     /// # Errors
     /// [`RegionError::StoreNotMatch`], [`RegionError::RegionNotFound`].
@@ -535,7 +536,8 @@ impl ReadDelegates {
         }
     }
 
-    /// Finds the delegate that `context` means and checks all that it claims but the keys, in the wire's order.
+    /// Returns the delegate and state of the requested region after checking the store, the leadership, any merge, the
+    /// epoch and the term, in this order. Keys are not checked.
     pub fn enter(&self, context: &RequestContext) -> Result<(Arc<ReadDelegate>, Arc<DelegateState>), RegionError> {
         self.check_store(context)?;
         let delegate =
@@ -560,7 +562,7 @@ fn by_start(region: Arc<Region>) -> (bytes::Bytes, Arc<Region>) {
 }
 
 impl DelegateState {
-    /// Refuses unless this peer leads.
+    /// Returns `NotLeader` unless this peer is the leader.
     pub fn check_leads(&self) -> Result<(), RegionError> {
         match self.role {
             Role::Leader => Ok(()),
@@ -570,7 +572,8 @@ impl DelegateState {
         }
     }
 
-    /// Refuses an epoch of another range. Members may have changed: data commands do not depend on them.
+    /// Returns `EpochNotMatch` if the epoch's `version` differs. `conf_ver` is ignored, because reads and writes do not
+    /// depend on the membership.
     pub fn check_epoch(&self, epoch: RegionEpoch) -> Result<(), RegionError> {
         if epoch.version == self.region.epoch().version {
             return Ok(());

@@ -1,5 +1,5 @@
-//! One iteration of a raft loop, as data: what all its regions want written, sent and applied.
-//! The order of its fields is the order in which the loop must act on them.
+//! The output of one iteration of a raft loop: what all its regions need to write, send and apply.
+//! The loop must process the fields in the order in which they are declared.
 
 use nokv_engine::LogBatch;
 use nokv_proto::raft_serverpb::RaftMessage;
@@ -10,27 +10,28 @@ use crate::apply::ApplyTask;
 use crate::snapshot::SnapshotSender;
 use crate::store::Deferral;
 
-/// Effects that the regions of a raft loop want. Reused: [`ReadyBatch::clear`] keeps its memory.
+/// The merged `Ready`s of the regions of one raft loop. The batch is reused: [`ReadyBatch::clear`] keeps its memory.
 #[derive(Default)]
 pub struct ReadyBatch {
-    /// May leave at once: a leader's appends and heart-beats, which promise nothing of its own disk.
+    /// Messages that may be sent before the log write. A leader's appends and heartbeats do not depend on its own disk.
     pub first_messages: Vec<(StoreId, RaftMessage)>,
-    /// Committed, and on this disk already: may be applied at once, while what is below is written.
+    /// Entries that are committed and already durable on this store. They may be applied before or during the log
+    /// write.
     pub apply_first: Vec<ApplyTask>,
-    /// To be written, for all regions at once.
+    /// The log write, which covers all regions.
     pub log: LogBatch,
-    /// Whether that write must be on disk before anything below happens.
+    /// Whether the log write must be synced before the following fields are processed.
     pub sync: bool,
-    /// May leave only after the write: votes, acknowledgements.
+    /// Messages that may be sent only after the log write, such as votes and append responses.
     pub last_messages: Vec<(StoreId, RaftMessage)>,
-    /// Snapshots to be sent, each on its own connection. Collected before and after the write; every one must be sent,
-    /// since raft waits for its report.
+    /// Snapshots to send, each on its own connection. They are added both before and after the log write. Every
+    /// snapshot must be sent, because Raft waits for its status report.
     pub snapshots: Vec<SnapshotSender>,
-    /// To be applied once the write is done.
+    /// Tasks to apply after the log write.
     pub apply: Vec<ApplyTask>,
-    /// To be reported to raft once the write is done.
+    /// The `Ready`s to advance after the log write.
     pub(crate) readies: Vec<(RegionId, Ready)>,
-    /// Lent by the store while its peers add to the batch.
+    /// The store's deferral state, which is moved here while the peers add to the batch.
     pub(crate) deferral: Deferral,
 }
 
@@ -46,7 +47,7 @@ impl ReadyBatch {
             && self.readies.is_empty()
     }
 
-    /// Empties it for the next iteration.
+    /// Clears the batch for the next iteration.
     pub fn clear(&mut self) {
         self.first_messages.clear();
         self.snapshots.clear();

@@ -1,5 +1,5 @@
-//! The requests that a region's leader is given: a write, a read, a split, a change of members; and who waits for them.
-//! (That of a merge is in `merge`, beside what else travels between its two regions.)
+//! The requests to a region's leader (writes, reads, splits and membership changes), and the waiters for their results.
+//! The merge request is defined in `merge`, with the other messages between the two regions of a merge.
 
 use std::time::Duration;
 
@@ -13,17 +13,18 @@ use raft::ProgressState;
 use crate::write_times::Stopwatch;
 use crate::{MonotonicTime, Pipelined, RegionError};
 
-/// A write to be replicated, as decided under `term` and `epoch` of the view that it was made from.
+/// A write to replicate, with the term and the epoch of the read view from which it was computed.
 pub struct Proposal {
     /// The region.
     pub region_id: RegionId,
-    /// Term of the view. Refused if it has moved.
+    /// The term of the view. The proposal is rejected if the term has changed.
     pub term: u64,
-    /// Epoch of the view. Refused if its version has moved, now or when applied.
+    /// The epoch of the view. The proposal is rejected if `version` has changed when it is proposed or applied.
     pub epoch: RegionEpoch,
-    /// The effects.
+    /// The mutations to apply.
     pub batch: WriteBatch,
-    /// Dropped as soon as the write's outcome is known and before the waiter is notified: in-memory locks, latches.
+    /// Guards such as latches and in-memory locks. They are dropped when the write's result is known, before the waiter
+    /// is notified.
     pub held: Box<dyn Send>,
 }
 
@@ -38,46 +39,48 @@ impl std::fmt::Debug for Proposal {
     }
 }
 
-/// A region is to become several.
+/// A request to split a region.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SplitRequest {
     /// The region.
     pub region_id: RegionId,
-    /// Its epoch; refused if it has moved.
+    /// The expected epoch. The request is rejected if the epoch has changed.
     pub epoch: RegionEpoch,
-    /// The new regions, from left to right; the region itself keeps what is left of the first.
+    /// The new regions, in key order. The original region keeps the range before the first new region.
     pub new: Vec<NewRegion>,
 }
 
-/// A region to come.
+/// A region that a split creates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewRegion {
-    /// Its id, never used before.
+    /// The region id, which must not have been used before.
     pub id: RegionId,
-    /// Its first key, as region bounds are encoded.
+    /// The start key, in the encoding of region boundaries.
     pub start_key: Bytes,
-    /// The ids of its peers, never used before, in the order of the parent's members.
+    /// The peer ids, in the order of the parent's peers. They must not have been used before.
     pub peer_ids: Vec<PeerId>,
 }
 
-/// A region is to get other members.
+/// A request to change a region's membership.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MembersRequest {
     /// The region.
     pub region_id: RegionId,
-    /// Its epoch; refused if it has moved.
+    /// The expected epoch. The request is rejected if the epoch has changed.
     pub epoch: RegionEpoch,
-    /// One change is made at once; several are made together, by joint consensus.
+    /// The changes. A single change is made directly. Several changes are made atomically, by joint consensus.
     pub changes: Vec<MemberChange>,
-    /// Do it even if that loses the quorum of those that are known to be up, or adds a voter that has nothing yet.
+    /// Makes the change even if the live peers would no longer form a quorum, or if it adds a voter that has no data.
     pub forced: bool,
 }
 
 impl MembersRequest {
-    /// The change that has to come first, if this one removes one of an even number of voters of `region`.
+    /// Returns the demotion that must precede this request, if the request removes a voter from a region with an even
+    /// number of voters.
     ///
-    /// A removed peer votes no more. Those who stay and have not learned of the commit still count it, and with one
-    /// more failure, or none if there were two voters, cannot elect a leader. A learner still answers them.
+    /// A removed peer no longer votes, but peers that have not learned of the commit still count it as a voter. They
+    /// cannot elect a leader after one more failure, or at all if there were two voters. A learner still responds to
+    /// their vote requests.
     #[doc(hidden)]
     pub fn demotion_before(&self, region: &Region) -> Option<Self> {
         let [MemberChange::Remove(peer)] = self.changes[..] else { return None };
@@ -90,42 +93,42 @@ impl MembersRequest {
 /// A change of one member.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MemberChange {
-    /// A new peer, with an id never used before, that gets everything and decides nothing.
+    /// Adds a learner, which receives the log but does not vote. The peer id must not have been used before.
     AddLearner {
-        /// Its store, which has no peer of the region.
+        /// The store of the new peer. It must not have a peer of the region.
         store: StoreId,
-        /// Its id.
+        /// The id of the new peer.
         peer: PeerId,
     },
-    /// A learner that has caught up becomes a voter. (With `forced`, also a peer that is no member yet.)
+    /// Promotes a learner that has caught up. With `forced`, it can also add a new peer as a voter.
     AddVoter {
-        /// Its store.
+        /// The peer's store.
         store: StoreId,
-        /// Its id.
+        /// The peer's id.
         peer: PeerId,
     },
     /// A voter becomes a learner.
     Demote(PeerId),
-    /// A member goes. Among several changes, only learners go.
+    /// Removes a member. In a request with several changes, only learners can be removed.
     Remove(PeerId),
 }
 
-/// Progress of one peer of a region, as its leader knows.
+/// The replication progress of one peer, as known to the leader.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerProgress {
     /// The peer.
     pub peer: Peer,
-    /// The last entry that it is known to have.
+    /// The last index that is known to be replicated to the peer.
     pub matched_index: u64,
-    /// State of replication to it: by probes, the log, or a snapshot.
+    /// The replication state: probe, replicate or snapshot.
     pub state: ProgressState,
-    /// It was heard of lately: it can be counted on.
+    /// Whether the leader has recently received a message from the peer.
     pub active: bool,
-    /// Time since its last message, about; at most since its leader was elected.
+    /// The approximate time since the peer's last message, or since the leader's election if that is shorter.
     pub inactive_for: Duration,
 }
 
-/// Somebody who waits for a proposal's outcome.
+/// The callback that delivers a proposal's result to the caller.
 pub struct Waiter {
     pub(crate) pipelined: Option<Box<dyn Pipelined>>,
     held: Box<dyn Send>,
@@ -141,13 +144,13 @@ enum Done {
 }
 
 impl Waiter {
-    /// A waiter, and what it waits on. `held` is dropped just before it is notified.
+    /// Creates a waiter and the receiver for its result. `held` is dropped just before the result is sent.
     pub fn new(held: Box<dyn Send>) -> (Self, oneshot::Receiver<Result<(), RegionError>>) {
         let (done, receiver) = oneshot::channel();
         (Self { held, pipelined: None, done: Done::Plain(done) }, receiver)
     }
 
-    /// The same for a write that is proposed `now`, and whose stages are timed.
+    /// Like [`Waiter::new`], but also times the stages of a write that is proposed at `now`.
     pub(crate) fn timed(held: Box<dyn Send>, now: MonotonicTime) -> (Self, oneshot::Receiver<TimedOutcome>) {
         let (done, receiver) = oneshot::channel();
         (Self { held, pipelined: None, done: Done::Timed(done, Stopwatch::start(now)) }, receiver)
@@ -165,7 +168,7 @@ impl Waiter {
         self.pipelined.as_ref().is_none_or(|pipelined| pipelined.may_append())
     }
 
-    /// Sends the result. That nobody listens any more is fine.
+    /// Sends the result. The result is discarded if the receiver was dropped.
     pub fn notify(mut self, result: Result<(), RegionError>) {
         if let (Some(pipelined), Ok(())) = (&mut self.pipelined, &result) {
             pipelined.applied();
@@ -184,12 +187,12 @@ impl std::fmt::Debug for Waiter {
     }
 }
 
-/// A read that needs the quorum's word.
+/// A read that needs a quorum to confirm the leadership (ReadIndex).
 #[derive(Debug)]
 pub struct ReadRequest {
     /// The region.
     pub region_id: RegionId,
-    /// Time after which it is not answered with success.
+    /// The time after which the read fails instead of being retried.
     pub deadline: MonotonicTime,
     /// Receives the term in which a view may now be taken.
     pub done: oneshot::Sender<Result<u64, RegionError>>,

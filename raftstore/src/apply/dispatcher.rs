@@ -1,6 +1,6 @@
-//! The apply dispatcher gets from a raft loop what is committed. It applies a few small entries inline, on the raft
-//! loop's own thread, since the two wake-ups of the apply loop would cost more. What is large, what has to wait for the
-//! engine, and whatever comes behind such, goes to the apply loop, so that the raft loop never stands still for it.
+//! Decides on which thread committed entries are applied. Small entries are applied inline on the raft loop's thread,
+//! which is cheaper than the two wake-ups of a handoff. Large entries, writes that would block in the engine, and all
+//! tasks after them go to the apply loop, so that the raft loop never blocks on apply.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,14 +19,14 @@ use crate::notifier::Notifier;
 /// Work for the apply loop.
 #[derive(Debug)]
 pub(crate) enum Work {
-    /// A task.
+    /// A task that has not been applied yet.
     Task(ApplyTask),
-    /// The effects of tasks that are already decided: still to be written and reported.
+    /// The output of tasks that were applied inline. The batch still has to be written and reported.
     Decided(ApplyContext),
 }
 
 impl Work {
-    /// The memory of its entries.
+    /// The size of the work's entries or batch in memory.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Task(ApplyTask::Entries(entries)) => entries.bytes,
@@ -39,11 +39,12 @@ impl Work {
 /// State that a raft loop and its apply loop share.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// Whoever applies holds it; the other has nothing to apply then, so nobody ever waits.
+    /// Locked by the thread that is applying. Only one thread applies at a time, so the lock is never contended.
     pub(super) applier: Mutex<Applier>,
-    /// Work that was left for the apply loop and is not done, its reports included.
+    /// The number of work items that the apply loop has not yet finished and reported.
     pub(super) unfinished: AtomicUsize,
-    /// The bytes of that work. They fall to zero whatever raft does, so dropping messages cannot deadlock.
+    /// The size of the unfinished work. The apply loop drains it independently of Raft, so dropping appends while it is
+    /// high cannot cause a deadlock.
     pub(super) unfinished_bytes: AtomicUsize,
 }
 
@@ -53,13 +54,13 @@ pub(crate) struct ApplyDispatcher<E> {
     shared: Arc<Shared>,
     engine: E,
     queue: Sender<Work>,
-    /// Most bytes of entries applied inline at a time.
+    /// The maximum number of entry bytes that one call applies inline.
     inline_bytes_max: usize,
     notifier: Arc<dyn Notifier>,
 }
 
 impl<E: Engine> ApplyDispatcher<E> {
-    /// A dispatcher, and what the apply loop works on.
+    /// Returns the dispatcher, and the shared state and the queue for its apply loop.
     pub(crate) fn new(
         applier: Applier,
         engine: E,
@@ -72,11 +73,11 @@ impl<E: Engine> ApplyDispatcher<E> {
         (Self { shared: shared.clone(), engine, queue, inline_bytes_max, notifier }, shared, works)
     }
 
-    /// Has the tasks executed, in order. Returns the reports for the raft loop of those that are done by then, which it
-    /// must not take in while raft waits to hear of a write.
+    /// Applies or queues the tasks, in order. Returns the reports of the tasks that were applied inline. The raft loop
+    /// must not process these reports until it has advanced the current `Ready`s.
     ///
     /// # Errors
-    /// If the disk fails or an entry cannot be read; no waiter is notified then.
+    /// If the disk fails or an entry cannot be decoded. No waiter of that batch is notified.
     pub(crate) fn enqueue(&self, tasks: &mut Vec<ApplyTask>) -> Result<Vec<StoreMessage>, StoreError> {
         if tasks.is_empty() {
             return Ok(Vec::new());
@@ -91,25 +92,25 @@ impl<E: Engine> ApplyDispatcher<E> {
         let reports = match context.try_execute(&self.engine, self.notifier.as_ref())? {
             Ok(reports) => reports,
             Err(context) => {
-                self.leave(Work::Decided(context));
+                self.push_to_queue(Work::Decided(context));
                 Vec::new()
             }
         };
-        tasks.for_each(|task| self.leave(Work::Task(task)));
+        tasks.for_each(|task| self.push_to_queue(Work::Task(task)));
         Ok(reports)
     }
 
-    /// True if `message` brings entries while more than `backlog_bytes_max` wait for the apply loop. A replica
-    /// that no quorum needs slows no leader down, so its backlog would grow with the number of regions. The message is
-    /// to be dropped: the leader sends the entries again.
-    pub(crate) fn sheds(&self, message: &StoreMessage, backlog_bytes_max: usize) -> bool {
+    /// Whether `message` is a non-empty append that must be dropped because the apply backlog exceeds
+    /// `backlog_bytes_max`. A replica outside the quorum does not slow down its leader, so its backlog would otherwise
+    /// grow with the number of regions. The leader retransmits the entries.
+    pub(crate) fn should_drop(&self, message: &StoreMessage, backlog_bytes_max: usize) -> bool {
         let StoreMessage::Raft(envelope) = message else { return false };
         self.shared.unfinished_bytes.load(Ordering::Relaxed) > backlog_bytes_max
             && Message::parse_from_carllerche_bytes(&envelope.message)
                 .is_ok_and(|message| message.get_msg_type() == MessageType::MsgAppend && !message.entries.is_empty())
     }
 
-    /// Number of tasks applied inline: the first ones, if the apply loop has nothing left that comes before.
+    /// The number of leading tasks to apply inline. It is zero while the apply loop has unfinished work.
     fn count_inline(&self, tasks: &[ApplyTask]) -> usize {
         if self.shared.unfinished.load(Ordering::Acquire) > 0 {
             return 0;
@@ -125,10 +126,10 @@ impl<E: Engine> ApplyDispatcher<E> {
         tasks.iter().take_while(is_inline).count()
     }
 
-    fn leave(&self, work: Work) {
+    fn push_to_queue(&self, work: Work) {
         self.shared.unfinished.fetch_add(1, Ordering::Relaxed);
         self.shared.unfinished_bytes.fetch_add(work.bytes(), Ordering::Relaxed);
-        // If the apply loop has ended, then with an error of its own, which stops the node.
+        // The send fails only if the apply loop has exited with an error, which stops the node.
         let _ = self.queue.send(work);
     }
 }
@@ -156,7 +157,7 @@ mod tests {
 
     const NOTHING: [u64; 0] = [];
 
-    /// An engine that has never room for those who may not wait.
+    /// An engine that rejects every non-blocking write.
     #[derive(Clone, Debug)]
     struct Full(MemoryEngine);
 
@@ -209,7 +210,7 @@ mod tests {
         applier
     }
 
-    /// The task that puts `index` at the key `index`, and who waits for it.
+    /// Returns a task that writes `index` under the key `index`, and the receiver of its result.
     fn put(index: u64, bytes: usize, is_next: bool) -> (Vec<ApplyTask>, ResultReceiver<Result<(), RegionError>>) {
         let mut data = Vec::new();
         begin_write(&mut data, RegionEpoch { conf_ver: 1, version: 1 });
@@ -232,7 +233,7 @@ mod tests {
         reports.into_iter().flat_map(indexes).collect()
     }
 
-    /// Runs the apply loop until all that was left to it is done; what it reports.
+    /// Runs the apply loop until its queue is empty, and returns the applied indexes that it reported.
     fn finish<E: Engine>(dispatcher: ApplyDispatcher<E>, shared: &Shared, works: &Receiver<Work>) -> Vec<u64> {
         let engine = dispatcher.engine.clone();
         drop(dispatcher);
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_small_entries_take_effect_at_once() {
+    fn small_entries_are_applied_inline() {
         let engine = MemoryEngine::new();
         let (dispatcher, _, works) = ApplyDispatcher::new(applier(), engine.clone(), 100, Arc::new(NotifyInline));
         let (mut tasks, mut result) = put(6, 100, true);
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_larger_ones_waits_for_them_and_their_report() {
+    fn small_entries_wait_until_earlier_large_entries_are_applied_and_reported() {
         let engine = MemoryEngine::new();
         let (dispatcher, shared, works) = ApplyDispatcher::new(applier(), engine.clone(), 100, Arc::new(NotifyInline));
         let (mut large, _result) = put(6, 101, true);
@@ -263,14 +264,14 @@ mod tests {
         assert_eq!(finish(dispatcher, &shared, &works), [6, 7]);
         assert_eq!(result.try_recv(), Ok(Some(Ok(()))));
 
-        // The apply loop is done, but its report has not been taken in: these are not the next ones to whoever looks.
+        // The apply loop is idle, but the raft loop has not processed its report, so `is_next` is false.
         let (dispatcher, ..) = ApplyDispatcher::new(applier(), engine, 100, Arc::new(NotifyInline));
         let (mut unreported, _result) = put(6, 1, false);
         assert_eq!(applied(dispatcher.enqueue(&mut unreported).unwrap()), NOTHING);
     }
 
     #[test]
-    fn what_the_engine_has_no_room_for_is_finished_by_the_apply_loop() {
+    fn write_that_would_block_is_finished_by_the_apply_loop() {
         let engine = Full(MemoryEngine::new());
         let (dispatcher, shared, works) = ApplyDispatcher::new(applier(), engine.clone(), 100, Arc::new(NotifyInline));
         let ((mut first, mut result), (mut second, _result)) = (put(6, 1, true), put(7, 1, true));

@@ -1,9 +1,9 @@
-//! Committed entries take effect: decoded, checked against the region's epoch, and put with the new applied index into
-//! one batch. It decides and returns data; the apply loop writes, then notifies the waiters, then reports to the raft
-//! loop.
+//! Applies committed entries. The [`Applier`] decodes each entry, checks it against the region's epoch, and adds its
+//! mutations and the new applied index to one write batch. The caller writes the batch, notifies the waiters, and then
+//! reports to the raft loop.
 //!
-//! Law: data and applied index share one batch. After a crash the engine may know of an earlier applied index than of
-//! data, but then only writes lie between: they are applied once more, in the same order, and end in the same state.
+//! Invariant: the data and the applied index are written in the same batch. After a crash, the stored applied index may
+//! still be behind the data, but only by plain writes. Applying those writes again in order produces the same state.
 
 mod action;
 mod change;
@@ -45,38 +45,38 @@ use change::{apply_split, decode_members, put_members};
 pub use change::Change;
 pub(crate) use change::removing_record;
 
-/// A proposed entry and who waits for it.
+/// A proposed entry and its waiters.
 #[derive(Debug)]
 pub struct InFlight {
     /// Index of the entry.
     pub index: u64,
     /// The term in which it was proposed.
     pub term: u64,
-    /// Those whose batches it carries.
+    /// The waiters of the proposals that are batched in the entry.
     pub waiters: Vec<Waiter>,
 }
 
 /// A task that a raft loop gives its apply loop.
 #[derive(Debug)]
 pub enum ApplyTask {
-    /// A replica came into being, and stands so on disk.
+    /// Register a new replica whose state is already on disk.
     Insert(Arc<Region>, ApplyRecord),
-    /// Entries of a replica are committed.
+    /// Apply the committed entries of a replica.
     Entries(CommittedEntries),
-    /// Make a snapshot of a region at the index that is applied by then.
+    /// Generate a snapshot of a region at its applied index.
     MakeSnapshot(RegionId),
-    /// Apply a snapshot to a replica; its record says so already.
+    /// Apply a snapshot to a replica. The region record already refers to the snapshot.
     Snapshot(Arc<Region>, Arrival),
-    /// An import is not needed.
+    /// Discard an import that is no longer needed.
     Discard(String),
-    /// The region waits for a source of its merge, whose peer is frozen now.
+    /// Resume a merge that was waiting for the source peer to be frozen.
     PeerFrozen {
-        /// The region.
+        /// The target region.
         target: RegionId,
-        /// The source.
+        /// The source region.
         source: RegionId,
     },
-    /// A replica is no more; its record says so already. Without data there is nothing to clear.
+    /// Remove a replica and clear its data, if it has any. The region record already shows the removal.
     Remove(RegionRecord),
 }
 
@@ -85,52 +85,53 @@ pub enum ApplyTask {
 pub struct CommittedEntries {
     /// The region.
     pub region_id: RegionId,
-    /// The entries; the first follows the last one of the task before.
+    /// The entries. The first one follows the last entry of the region's previous task.
     pub entries: Vec<Entry>,
-    /// Those of them that were proposed on this store, and who waits.
+    /// The entries that were proposed on this store, with their waiters.
     pub in_flight: Vec<InFlight>,
-    /// Memory of the entries.
+    /// The size of the entries in memory.
     pub bytes: usize,
-    /// Everything of the region before these is applied, and reported.
+    /// Whether all earlier entries of the region are applied and reported to the raft loop.
     pub is_next: bool,
 }
 
-/// A replica's progress in applying, as reported to its raft loop.
+/// A replica's apply progress, as reported to its raft loop.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Applied {
     /// The region.
     pub region_id: RegionId,
     /// Last entry applied.
     pub index: u64,
-    /// Its term.
+    /// The term of that entry.
     pub term: u64,
-    /// Memory of the entries, now free.
+    /// The size in memory of the applied entries, which is now freed.
     pub bytes: usize,
-    /// The last of them that wrote data; 0 = none.
+    /// The index of the last of these entries that wrote data, or 0.
     pub written_index: u64,
-    /// Changes of the replica itself, in order.
+    /// The changes to the replica's metadata, such as splits, in order.
     pub changes: Vec<Change>,
-    /// Bytes and records that they wrote.
+    /// The bytes and records that the entries wrote.
     pub written: RegionSize,
 }
 
-/// Effects of a run of tasks: write `batch`, send the `outcomes`, report `applied`, act, in this order.
+/// The output of a sequence of apply tasks. The caller must write `batch`, send `outcomes`, report `applied` and run
+/// `action`, in this order.
 #[derive(Debug, Default)]
 pub struct ApplyContext {
-    /// The effects and the new applied indexes of all regions.
+    /// The mutations and the new applied indexes of all regions.
     pub batch: WriteBatch,
-    /// The results for those who wait, once the batch is written.
+    /// The results to send to the waiters after the batch is written.
     pub outcomes: Outcomes,
-    /// For the raft loop, once the batch is written.
+    /// The apply progress to report to the raft loop after the batch is written.
     pub applied: Vec<Applied>,
-    /// For the raft loop beside that.
+    /// Other messages to send to the raft loop after the batch is written.
     pub reports: Vec<StoreMessage>,
-    /// Action on the engine after that. It ends the batch: nothing more may be added.
+    /// An engine operation to run last. Once it is set, nothing may be added to the batch.
     pub action: Option<Action>,
 }
 
-/// What waits for a batch besides its proposals. It is kept in [`Outcomes`] because programs build an [`ApplyContext`]
-/// by its fields, so none can be added there.
+/// Additional work that is tied to the write of a batch. It is stored in [`Outcomes`] because external code builds
+/// [`ApplyContext`] from its public fields, so no field can be added there.
 #[derive(Debug, Default)]
 pub(crate) struct BatchHooks {
     /// Positions in the batch at which [`ApplyContext::write`] takes a view, in order.
@@ -140,7 +141,7 @@ pub(crate) struct BatchHooks {
 }
 
 impl ApplyContext {
-    /// Adds what `other` does, which has no action.
+    /// Appends the output of `other`. Neither context may have an action.
     fn append(&mut self, mut other: ApplyContext) {
         assert!(self.action.is_none() && other.action.is_none(), "an action ends its batch");
         let hooks = std::mem::take(&mut other.outcomes.hooks);
@@ -156,7 +157,7 @@ impl ApplyContext {
     }
 }
 
-/// The replicas of one apply loop.
+/// Applies tasks to the replicas of one apply loop.
 #[derive(Debug)]
 pub struct Applier {
     store: StoreId,
@@ -172,21 +173,21 @@ struct Replica {
     region: Arc<Region>,
     record: ApplyRecord,
     me: PeerId,
-    /// This store's peer was removed by an applied entry: the entries behind it are not its business.
+    /// Set when an applied entry has removed this store's peer. Later entries are skipped.
     removed: bool,
-    /// It is frozen, to be merged into another.
+    /// Set while the region is frozen as the source of a merge.
     merging: Option<Prepared>,
-    /// It is about to take a source over whose peer is not frozen yet.
+    /// Set while the region, as the target of a merge, waits for the source peer to be frozen.
     parked: Option<merge::Parked>,
     /// Bytes and records written since the last report.
     written: RegionSize,
-    /// Its entry in `marks_table`.
+    /// The region's entry in `marks_table`.
     marks: Arc<MarksRecord>,
     marks_table: MarksTable,
 }
 
 impl Applier {
-    /// Without replicas, on this store, whose safe point it raises.
+    /// Creates an applier without replicas. Applied safe point entries raise `safe_point`.
     pub fn new(store: StoreId, safe_point: SafePoint) -> Self {
         Self {
             store,
@@ -198,7 +199,7 @@ impl Applier {
         }
     }
 
-    /// The same, sharing the store's table of marks.
+    /// Makes the applier use the store's shared table of marks.
     pub(crate) fn with_marks(self, marks: MarksTable) -> Self {
         Self { marks, ..self }
     }
@@ -207,13 +208,13 @@ impl Applier {
         Self { digests: digests.clone(), ..self }
     }
 
-    /// The same, passing what it applies to `observers`.
+    /// Makes the applier pass the applied writes to `observers`.
     #[must_use]
     pub fn with_observers(self, observers: Observers) -> Self {
         Self { observers, ..self }
     }
 
-    /// Adds a replica as it stands on disk.
+    /// Adds a replica with the state that it has on disk.
     pub fn insert(&mut self, region: Arc<Region>, record: ApplyRecord) {
         let me = PeerId(region.peer_on(self.store).map_or(0, |peer| peer.id));
         let (marks, marks_table) = (self.marks.get(region.region_id()), self.marks.clone());
@@ -223,10 +224,10 @@ impl Applier {
         self.replicas.insert(replica.region.region_id(), replica);
     }
 
-    /// Adds what `task` does to `context`.
+    /// Applies `task`, adding its output to `context`.
     ///
     /// # Errors
-    /// [`StoreError::Unreadable`] if an entry cannot be read: the replica must not skip it.
+    /// [`StoreError::Unreadable`] if an entry cannot be decoded. A replica must never skip an entry.
     pub fn apply(&mut self, task: ApplyTask, context: &mut ApplyContext) -> Result<(), StoreError> {
         assert!(context.action.is_none(), "an action ends its batch");
         context.outcomes.hooks.observers.get_or_insert_with(|| self.observers.clone());
@@ -245,7 +246,7 @@ impl Applier {
                 self.replicas.remove(&id);
                 self.marks.remove(id);
                 self.digests.remove_result(id, &mut context.batch);
-                // What was applied last wrote it anew.
+                // Entries that were applied after the removal began may have written these records again.
                 context.batch.delete(Cf::Raft, &raft_keys::apply_state_key(id.0));
                 context.batch.delete(Cf::Raft, &raft_keys::marks_key(id.0));
                 context.action = (record.liveness == Liveness::Removing).then_some(Action::Clear(record));
@@ -315,8 +316,8 @@ impl Applier {
 }
 
 impl Replica {
-    /// Adds the entry's effects to `batch`, and what it does to the replica to `changes`. Returns why it was refused,
-    /// if it was.
+    /// Adds the entry's mutations to `batch` and its metadata changes to `changes`. Returns the region error if the
+    /// entry is rejected.
     fn apply(
         &mut self,
         entry: &Entry,
@@ -343,7 +344,7 @@ impl Replica {
         match Payload::decode(&entry.data).ok_or_else(unreadable)? {
             Payload::Empty => {}
             Payload::RollbackMerge { commit } => self.rollback_merge(commit, batch, changes),
-            // What is frozen stays as it is, and its log whole.
+            // The source of a merge must not change, and must keep its whole log.
             Payload::CompactLog { .. } if self.merging.is_some() => {}
             Payload::Write { .. }
             | Payload::Split { .. }
@@ -359,7 +360,7 @@ impl Replica {
                 refused = Some(self.epoch_not_match());
             }
             Payload::Write { batch: ops, .. } => refused = self.write(ops, batch)?,
-            // A replica that began with a snapshot may have applied part of the log already.
+            // A replica that was restored from a snapshot may already be truncated beyond `index`.
             Payload::CompactLog { index, .. } if index <= self.record.truncated_index => {}
             Payload::CompactLog { index, term } => {
                 (self.record.truncated_index, self.record.truncated_term) = (index, term);
@@ -386,7 +387,8 @@ impl Replica {
         Ok(refused)
     }
 
-    /// Follows [`Replica::apply`]. The batch is cut behind a `Digest` entry, so the applied index is put there too.
+    /// Handles a consistency check entry, after [`Replica::apply`]. The batch is split after a `Digest` entry, so the
+    /// applied index is also written at that position.
     fn apply_digest(&self, entry: &Entry, digests: &Digests, context: &mut ApplyContext) {
         if entry.get_entry_type() == EntryType::EntryNormal
             && let Some(decoded) = DigestEntry::decode(&entry.data)

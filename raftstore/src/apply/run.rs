@@ -1,5 +1,5 @@
-//! The apply loop's thread: takes what waits, writes it as one batch without a sync (the log can replay it), and only
-//! then notifies the waiters and the raft loop.
+//! The thread of an apply loop. It writes the queued tasks as one batch, and only then notifies the waiters and the
+//! raft loop. The write is not synced, because it can be replayed from the Raft log.
 
 use std::sync::atomic::Ordering;
 
@@ -12,13 +12,13 @@ use crate::StoreError;
 use crate::message::Mailbox;
 use crate::notifier::Notifier;
 
-/// Entries of about this size are put into one batch before it is written.
+/// A batch is written when it reaches this size, even if more tasks are queued.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Applies until the raft loop is gone.
+/// Applies tasks until the raft loop exits.
 ///
 /// # Errors
-/// If the disk fails or an entry cannot be read; no waiter is notified then.
+/// If the disk fails or an entry cannot be decoded. No waiter of that batch is notified.
 pub(crate) fn run_apply_loop<E: Engine>(
     shared: &Shared,
     engine: &E,
@@ -45,7 +45,7 @@ pub(crate) fn run_apply_loop<E: Engine>(
             }
         }
         shared.unfinished_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        // Only now may the raft loop apply by itself again: what it sees then includes all of this.
+        // Decrement last: at zero, the raft loop may apply inline again, and must see everything that was done above.
         shared.unfinished.fetch_sub(taken, Ordering::Release);
     }
     Ok(())

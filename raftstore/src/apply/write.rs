@@ -1,5 +1,6 @@
-//! Applies a write entry, unless the region's marks forbid it, and keeps the marks through splits and merges.
-//! The leader checks the marks too, but only apply can order a write against the entry that sets a mark.
+//! Applies a write entry unless a restore or standby mark of the region forbids it, and carries the marks through
+//! splits and merges. The leader also checks the marks, but only the apply order determines whether a write comes
+//! before or after the entry that sets a mark.
 
 use nokv_engine::failpoint::{self, SPLIT_WITHOUT_MARKS};
 use nokv_engine::{KeyRange, WriteBatch, WriteOp, WriteOps};
@@ -10,7 +11,8 @@ use crate::marks::{Instruction, MarksRecord, Step};
 use crate::{RegionError, RegionExt, RegionSize, StoreError};
 
 impl Replica {
-    /// The operations of a write entry that are to be applied, after executing its instruction if it has one.
+    /// Checks a write against the region's marks and executes its [`Instruction`], if any. Returns the operations to
+    /// apply.
     fn admit_write<'a>(&mut self, ops: &'a [u8], batch: &mut WriteBatch) -> Result<&'a [u8], RegionError> {
         let Some((instruction, rest)) = Instruction::of(ops) else {
             self.marks.standby.check_open()?;
@@ -25,7 +27,7 @@ impl Replica {
         Ok(rest)
     }
 
-    /// Adds the operations of a write entry to `batch`. Returns why it was refused, if it was.
+    /// Adds the operations of a write entry to `batch`. Returns the region error if the write is rejected.
     pub(super) fn write(&mut self, ops: &[u8], batch: &mut WriteBatch) -> Result<Option<RegionError>, StoreError> {
         let ops = match self.admit_write(ops, batch) {
             Ok(admitted) => admitted,
@@ -47,14 +49,14 @@ impl Replica {
         })
     }
 
-    /// Gives the new regions of a split the marks of this one.
+    /// Copies this region's marks to the new regions of a split.
     pub(super) fn pass_marks_on(&self, regions: &[Region], batch: &mut WriteBatch) {
         for region in regions.iter().skip(1).filter(|_| !failpoint::is_on(SPLIT_WITHOUT_MARKS)) {
             self.marks_table.set(region.region_id(), MarksRecord::clone(&self.marks), batch);
         }
     }
 
-    /// Adds the marks of a frozen source to this region's, before its range grows.
+    /// Merges the marks of the source region into this region's marks. Called before this region's range is extended.
     pub(super) fn merge_marks(&mut self, source: &Region, batch: &mut WriteBatch) {
         let of_source = self.marks_table.get(source.region_id());
         self.set_marks(MarksRecord::merged((&self.marks, self.region.range()), (&of_source, source.range())), batch);

@@ -66,7 +66,7 @@ impl Peer {
 
     /// Whether a report of apply may have given the peer something to do.
     pub(crate) fn waits_for_apply(&self) -> bool {
-        self.is_changing() || self.reads.has_question() || self.has_more()
+        self.is_changing() || self.reads.needs_read_index() || self.has_more()
     }
 
     /// truncated ≤ applied ≤ committed ≤ last: stops the node if it is not so. It is asked after each step of apply.

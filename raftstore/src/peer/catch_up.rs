@@ -46,7 +46,7 @@ impl CatchUp {
 
 impl Peer {
     /// Takes in a follower's response to an append or a heartbeat.
-    pub(super) fn step_answer(&mut self, message: Message) -> Result<(), StoreError> {
+    pub(super) fn step_response(&mut self, message: Message) -> Result<(), StoreError> {
         let to = message.from;
         if message.get_msg_type() == MessageType::MsgAppendResponse {
             self.catch_up.sent.retain(|sent| sent.to != to || (!message.reject && sent.last_index > message.index));

@@ -1,8 +1,10 @@
-//! Deferred followers. A quorum needs only some followers, but each append costs the others a write, a sync and two
-//! messages all the same. Under load, the leader joins the appends for those followers, and sends them later.
+//! Deferred replication. A quorum needs only some of the followers, but every append also costs each other follower a
+//! write, a sync and two messages. Under load, the leader merges the appends for those other followers and sends them
+//! later.
 //!
-//! For Raft this is a slow connection: appends leave in order and after a bounded time, or at once if anything but
-//! writes is in flight. `store/deferral.rs` decides for all regions whether to defer, and which followers are needed.
+//! To Raft, this looks like a slow connection: appends are sent in order and within a bounded time. They are sent
+//! immediately if anything other than writes is in flight. `store/deferral.rs` decides for all regions whether to
+//! defer, and which followers form the quorum.
 
 use nokv_proto::metapb::PeerRole;
 use nokv_transport::{PeerId, StoreId};
@@ -17,14 +19,14 @@ use crate::ready_batch::ReadyBatch;
 use crate::store::{Deferral, release_for, release_interval};
 use crate::{MonotonicTime, RegionExt as _};
 
-/// An append of this size is not deferred: more entries would save little, and hold up the follower's raft loop.
+/// An append of at least this size is not deferred. A larger one would save little and stall the follower's raft loop.
 const JOINED_BYTES_MAX: u64 = 64 << 10;
 
 /// The appends that a leader has deferred, at most one for each follower.
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     kept: Vec<Message>,
-    /// Time at which they leave.
+    /// The time at which the deferred appends are sent.
     release: MonotonicTime,
 }
 
@@ -36,7 +38,8 @@ impl Peer {
         kept.into_iter().chain(self.delayed.until()).min()
     }
 
-    /// Time from which the needed followers are late with the oldest uncommitted write, if another has yet to get it.
+    /// The time at which the quorum's followers become late in acknowledging the oldest uncommitted write. `None`
+    /// unless a deferred append contains that write.
     fn late_at(&self) -> Option<MonotonicTime> {
         let committed = self.raw.raft.raft_log.committed;
         self.deferred.kept.iter().find(|kept| kept.index <= committed)?;
@@ -44,21 +47,22 @@ impl Peer {
         Some(sent + release_interval(&self.config))
     }
 
-    /// The messages that leave now, of this message and of what was deferred for its receiver, in order.
-    pub(super) fn keep_back(&mut self, message: Message, deferral: &Deferral) -> [Option<Message>; 2] {
+    /// Defers `message` if possible. Returns the messages to send now, in order. They may include an append that was
+    /// deferred earlier for the same follower.
+    pub(super) fn defer_or_send(&mut self, message: Message, deferral: &Deferral) -> [Option<Message>; 2] {
         if message.get_msg_type() != MessageType::MsgAppend {
             return [None, Some(message)];
         }
         if !is_continuous(&message) {
             nokv_engine::coverage::hit(crate::coverage::BROKEN_APPEND);
-            // Joined to another, it would not be seen any more that raft-rs made it wrongly.
+            // Drop the malformed append. After a merge with another append, it could no longer be detected.
             return [None, None];
         }
         let is_first = self.deferred.kept.is_empty();
         let before = self.deferred.kept.iter().position(|kept| kept.to == message.to);
         let before = before.map(|at| self.deferred.kept.swap_remove(at));
         if message.entries.is_empty() {
-            // It only says what is committed, and somebody there waits for that.
+            // An empty append only carries the commit index, which the follower is waiting for.
             return [before, Some(message)];
         }
         let (first, message) = match before {
@@ -75,8 +79,8 @@ impl Peer {
         [first, None]
     }
 
-    /// Sends the deferred appends that are due, or whose followers are needed now.
-    pub(super) fn send_kept(&mut self, batch: &mut ReadyBatch) {
+    /// Sends the deferred appends if they are due, or if one of their followers is now needed for the quorum.
+    pub(super) fn send_deferred(&mut self, batch: &mut ReadyBatch) {
         if self.deferred.kept.is_empty() {
             return;
         }
@@ -86,18 +90,18 @@ impl Peer {
         }
         let is_due = is_late || self.deferred.release <= self.now;
         if is_due || !self.deferred.kept.iter().all(|kept| self.may_defer(kept.to, &batch.deferral)) {
-            // What a message of this batch says may have to be on disk first.
+            // Send after the log write, because a message of this batch may depend on that write.
             batch.last_messages.extend(self.deferred.kept.iter().filter_map(|message| self.encode(message)));
             self.deferred.kept.clear();
         }
     }
 
-    /// Another leads now, or this peer in another term: it all counts as lost.
-    pub(super) fn forget_kept(&mut self) {
+    /// Drops the deferred appends after a change of leader or term. Raft treats them as lost messages.
+    pub(super) fn drop_deferred(&mut self) {
         self.deferred.kept.clear();
     }
 
-    /// Whether only writes are in flight, and followers of a lower rank make a quorum without `follower`.
+    /// Whether only writes are in flight, and lower-ranked followers form a quorum without `follower`.
     fn may_defer(&self, follower: u64, deferral: &Deferral) -> bool {
         let raft = &self.raw.raft;
         let has_only_writes = || {
@@ -143,8 +147,8 @@ fn bytes(message: &Message) -> u64 {
     message.entries.iter().map(|entry| entry_bytes(entry) as u64).sum()
 }
 
-/// One message that says what two appends to the same follower say, if the second follows the first and they are small
-/// enough; else both.
+/// Merges two appends to the same follower if they are consecutive, have the same term and fit in `bytes_max`.
+/// Otherwise, returns both unchanged.
 fn join(before: Message, mut next: Message, bytes_max: u64) -> (Option<Message>, Message) {
     let end = before.index + before.entries.len() as u64;
     if before.term != next.term || next.index != end || bytes(&before) + bytes(&next) > bytes_max {
@@ -178,13 +182,13 @@ mod tests {
     }
 
     #[test]
-    fn appends_that_follow_each_other_become_one() {
+    fn consecutive_appends_are_merged() {
         let (first, joined) = join(append(3, 7, 2, 7), append(3, 9, 1, 8), 1_000_000);
         assert_eq!((first, joined), (None, append(3, 7, 3, 8)));
     }
 
     #[test]
-    fn others_stay_separate() {
+    fn appends_are_not_merged_across_terms_gaps_or_the_size_limit() {
         let before = append(3, 7, 2, 7);
         for (next, bytes_max) in [
             (append(4, 9, 1, 8), 1_000_000),
@@ -215,10 +219,10 @@ mod tests {
         let region = metapb::Region { id: 1, region_epoch, peers, ..Default::default() };
         bootstrap(&engine, log.as_ref(), StoreId(1), &[region]).unwrap();
         let mut opened = open(engine, log, StoreId(1), Config::default(), Arc::new(Stopped), &logger).unwrap();
-        let peer = opened.loops.iter_mut().find_map(|parts| parts.store.look_at(RegionId(1))).unwrap();
+        let peer = opened.loops.iter_mut().find_map(|parts| parts.store.mark_dirty(RegionId(1))).unwrap();
         peer.deferred.kept.push(append(3, 7, 2, 7));
         let broken = Message { index: 9, ..append(3, 7, 2, 7) };
-        assert_eq!(peer.keep_back(broken, &Deferral::default()), [None, None]);
-        assert_eq!(peer.keep_back(append(3, 9, 1, 8), &Deferral::default()), [None, Some(append(3, 7, 3, 8))]);
+        assert_eq!(peer.defer_or_send(broken, &Deferral::default()), [None, None]);
+        assert_eq!(peer.defer_or_send(append(3, 9, 1, 8), &Deferral::default()), [None, Some(append(3, 7, 3, 8))]);
     }
 }

@@ -88,7 +88,7 @@ impl Peer {
             return Vec::new();
         }
         let log = &self.raw.raft.raft_log;
-        let seen = (self.term(), log.last_index(), self.apply.index(), self.reads.questions());
+        let seen = (self.term(), log.last_index(), self.apply.index(), self.reads.last_sequence());
         let is_quiet = seen == self.hibernation.seen;
         self.hibernation.seen = seen;
         self.hibernation.idle_ticks = if is_quiet { self.hibernation.idle_ticks + 1 } else { 0 };

@@ -65,7 +65,7 @@ impl Peer {
 
     fn propose_change(&mut self, change: &ConfChangeV2, region: &Region) -> Result<(), RegionError> {
         let context = members_context(self.region.epoch(), region);
-        self.raw.propose_conf_change(context, change.clone()).map_err(|_| self.why_dropped())?;
+        self.raw.propose_conf_change(context, change.clone()).map_err(|_| self.dropped_proposal_error())?;
         // Where raft refuses, the mistake has no effect.
         fail_point!(CONF_CHANGE_BEFORE_APPLY, _ = self.raw.apply_conf_change(change));
         Ok(())

@@ -1,15 +1,11 @@
-//! One replica of one region: raft's state machine and what waits on it. No input or output happens here: each call
-//! takes what arrived and the time, and `collect` and `persisted` return what is to be written, sent and applied.
+//! A peer is one replica of one region: a raft-rs `RawNode` and the requests that wait on it. A peer neither writes to
+//! disk nor sends messages. Each call receives its input and the current time, and `collect` and `persisted` return
+//! what the caller must write, send and apply.
 //!
-//! Its parts own their rules: `proposals`, `reads`, `apply_progress`, `written_state` (the hard state on disk),
-//! `election_timer`, `senders`, `incoming_snapshot`, `round_trip`.
+//! State with its own invariants is kept in a separate type, such as `Proposals`, `Reads` or `WrittenState`.
 //!
-//! Behaviours: `step` (messages in), `propose`, `read`, `tick`, `observe` (role or leader changed), `ready` (effects
-//! out), `applied`, `split`, `transfer`, `snapshot`, `members`, `heard`, `progress`, `destroy`, `safe_point`,
-//! `hibernate`; `merge` with `prepare_merge`, `commit_merge`, `rollback_merge` and `freeze`; `vouch` for changes of
-//! members; `deferred` and `delayed_apply` for what followers may have later; `parts`, `window` and `catch_up` for
-//! how much they are sent at once, and `room` for those whose disks are full; `compact` for the log; `stray` for
-//! a peer that has lost its group.
+//! Each operation has its own file. A write passes through `propose`, `ready` and `applied`, a read without a lease
+//! through `read`, and an incoming Raft message through `step`.
 
 mod applied;
 mod apply_progress;
@@ -82,8 +78,8 @@ pub(crate) use stray::STRAY_TICKS;
 
 /// A replica.
 ///
-/// Invariant: the delegate has a lease only while this peer leads and has applied an entry of its own term. What
-/// concerns one part alone is stated and asserted there.
+/// Invariant: the delegate has a lease only while this peer is the leader and has applied an entry of its own term. The
+/// types of the fields state and assert their own invariants.
 pub struct Peer {
     config: Arc<Config>,
     region: Arc<metapb::Region>,
@@ -99,9 +95,9 @@ pub struct Peer {
     written: WrittenState,
     election: ElectionTimer,
     senders: Senders,
-    /// Ticks since it knew a leader.
+    /// The number of ticks since this peer last knew a leader.
     leaderless_ticks: usize,
-    /// The end of the log at the last tick.
+    /// The last log index at the previous tick.
     last_index_at_tick: u64,
     incoming: IncomingSnapshot,
     shelf: snapshot::Shelf,
@@ -124,10 +120,10 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Brings a replica up from what the disk holds.
+    /// Loads a replica from its state on disk.
     ///
     /// # Errors
-    /// If the records do not fit together.
+    /// If the stored records are inconsistent.
     pub fn load(
         context: &PeerContext,
         region: metapb::Region,
@@ -146,10 +142,11 @@ impl Peer {
         Ok(peer)
     }
 
-    /// A replica that knows nothing but its own id, and waits for its first snapshot. Request threads do not see it.
+    /// Creates an uninitialized replica, which knows only its own id and waits for its first snapshot. The replica is
+    /// not visible to request threads.
     ///
     /// # Errors
-    /// If a record of an earlier life cannot be read.
+    /// If the Raft state that was stored earlier for the region cannot be read.
     pub fn create(
         context: &PeerContext,
         region: RegionId,
@@ -222,7 +219,7 @@ impl Peer {
         self.region.region_id()
     }
 
-    /// The region as applied.
+    /// The region metadata that this peer has applied.
     pub fn region(&self) -> &Arc<metapb::Region> {
         &self.region
     }
@@ -237,7 +234,7 @@ impl Peer {
         &self.delegate
     }
 
-    /// Whether raft believes that it leads. A peer on its way out leads nobody.
+    /// Whether this peer is the Raft leader and is not being removed.
     pub fn leads(&self) -> bool {
         self.raw.raft.state == raft::StateRole::Leader && self.removing.is_none()
     }
@@ -247,12 +244,12 @@ impl Peer {
         if self.has_data() { self.region.epoch() } else { self.senders.epoch() }
     }
 
-    /// raft's term.
+    /// The Raft term.
     pub fn term(&self) -> u64 {
         self.raw.raft.term
     }
 
-    /// Whether it leads, has applied an entry of its term, and is not frozen.
+    /// Whether this peer is the leader, has applied an entry of its term, and is not frozen by a merge.
     pub(crate) fn is_serving(&self) -> bool {
         self.leads() && self.caught_up_with_term() && self.merging_into().is_none()
     }
@@ -262,12 +259,12 @@ impl Peer {
         self.removing.is_some() || self.is_merging() || self.incoming.is_there()
     }
 
-    /// Whether everything committed before this leadership is applied here.
+    /// Whether this peer has applied an entry of the current term, and therefore all entries of earlier terms.
     fn caught_up_with_term(&self) -> bool {
         self.apply.term() == self.term()
     }
 
-    /// The leader as far as raft knows.
+    /// The leader known to Raft, if any.
     fn leader(&self) -> Option<metapb::Peer> {
         self.region.peer(nokv_transport::PeerId(self.raw.raft.leader_id)).copied()
     }
@@ -281,8 +278,8 @@ impl Peer {
         RegionError::EpochNotMatch { current: vec![self.region.as_ref().clone()] }
     }
 
-    /// Errors that refuse any change of the region itself, asked for under `epoch`: another peer leads, the region is
-    /// being merged, or it has changed since.
+    /// Checks the preconditions of an admin command: this peer is the leader, the region is not being merged, and
+    /// `epoch` is the current epoch.
     fn check_admin(&mut self, epoch: metapb::RegionEpoch) -> Result<(), RegionError> {
         self.observe();
         if !self.leads() {

@@ -65,7 +65,7 @@ impl Peer {
         let not_leader = self.not_leader();
         self.proposals.abandon(&not_leader);
         self.reads.refuse(&not_leader);
-        self.forget_kept();
+        self.drop_deferred();
         self.round_trip = super::round_trip::RoundTrip::default();
         self.abandon_merge();
     }

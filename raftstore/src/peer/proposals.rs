@@ -1,5 +1,5 @@
-//! The proposals of a leader: those that wait to share a log entry, and the entries that wait to be committed.
-//! Whoever waits here learns the outcome from apply, or from this peer when it no longer leads.
+//! A leader's pending proposals: the writes that are queued for a log entry, and the entries that are not committed
+//! yet. Their waiters are notified after apply, or by this peer when it loses its leadership.
 
 use std::collections::VecDeque;
 
@@ -11,35 +11,35 @@ use crate::request::{Proposal, Waiter};
 
 /// A leader's proposals.
 ///
-/// Invariants: `waiting_bytes` is the size of the batches in `waiting`; `in_flight` is ordered by term and index, and
-/// holds only entries that were not handed to apply yet.
+/// Invariants: `waiting_bytes` is the total size of the batches in `waiting`. `in_flight` is ordered by term and index,
+/// and contains only entries that have not been passed to the applier.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    /// Not yet in the log.
+    /// The writes that are not in the log yet.
     waiting: VecDeque<(Proposal, Waiter)>,
     waiting_bytes: usize,
     in_flight: VecDeque<InFlight>,
-    /// The last entry with an instruction that this peer has proposed.
+    /// The index of the last entry with an [`Instruction`] that this peer has proposed.
     pub(super) instructed_index: u64,
-    /// Term and index of the last entry by which this peer has proposed to compact the log.
+    /// The term and index of the last `CompactLog` entry that this peer has proposed.
     pub(super) compaction: (u64, u64),
 }
 
 impl Proposals {
-    /// Adds a write that was checked. It waits for its entry.
+    /// Queues a validated write for the next log entry.
     pub(super) fn add(&mut self, proposal: Proposal, waiter: Waiter) {
         self.waiting_bytes += proposal.batch.encoded_bytes();
         self.waiting.push_back((proposal, waiter));
     }
 
-    /// Whether there is an entry to propose: of `bytes_target`, or of what there is if the pipeline has room.
+    /// Whether an entry should be proposed now: the queued writes reach `bytes_target`, or the pipeline is not full.
     pub(super) fn is_due(&self, bytes_target: usize, has_room: impl FnOnce() -> bool) -> bool {
         !self.waiting.is_empty() && (self.waiting_bytes >= bytes_target || has_room())
     }
 
-    /// The next entry's data and who waits for it: the first writes that wait, as many as have one epoch and stay below
-    /// `bytes_target` together. A write with an instruction gets an entry of its own. One that rests on a write which
-    /// has failed is refused.
+    /// Builds the next entry and returns its data and waiters. The entry takes writes from the front of the queue while
+    /// they have the same epoch and fit in `bytes_target`. A write with an [`Instruction`] gets its own entry. A
+    /// pipelined write is rejected if a write that it depends on has failed.
     pub(super) fn next_entry(&mut self, bytes_target: usize) -> Option<(Vec<u8>, Vec<Waiter>)> {
         let is_instructed = |proposal: &Proposal| Instruction::of(proposal.batch.as_slice()).is_some();
         while let Some((proposal, waiter)) = self.waiting.pop_front_if(|(_, waiter)| !waiter.may_append()) {
@@ -66,20 +66,20 @@ impl Proposals {
         Some((data, waiters))
     }
 
-    /// Notes an entry that this leader has appended to its log.
+    /// Records an entry that this leader has appended to its log.
     pub(super) fn appended(&mut self, entry: InFlight) {
         let follows = self.in_flight.back().is_none_or(|last| (last.term, last.index) < (entry.term, entry.index));
         assert!(follows, "a leader proposes at rising indexes");
         self.in_flight.push_back(entry);
     }
 
-    /// Takes those out whose entries up to `index` are handed to apply, which notifies them.
+    /// Removes and returns the in-flight entries up to `index`. The applier notifies their waiters.
     pub(super) fn take_committed(&mut self, index: u64) -> Vec<InFlight> {
         std::iter::from_fn(|| self.in_flight.pop_front_if(|front| front.index <= index)).collect()
     }
 
-    /// Notifies all, since this peer no longer leads. What is in the log may or may not survive in another leader's:
-    /// only that leader can know.
+    /// Fails all waiters, because this peer is no longer the leader. A write that is already in the log gets
+    /// `StaleCommand`, because the next leader may or may not commit it.
     pub(super) fn abandon(&mut self, not_leader: &RegionError) {
         let proposed = std::mem::take(&mut self.in_flight).into_iter().flat_map(|entry| entry.waiters);
         proposed.for_each(|waiter| waiter.notify(Err(RegionError::StaleCommand)));
@@ -89,7 +89,7 @@ impl Proposals {
         }
     }
 
-    /// Whether nobody waits.
+    /// Whether no proposal is queued or in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_a_lost_leader_learns_what_it_may_repeat() {
+    fn leader_loss_fails_appended_writes_as_stale_and_queued_writes_as_not_leader() {
         let mut proposals = Proposals::default();
         let mut in_log = add(&mut proposals, 1, 10);
         let (_, waiters) = proposals.next_entry(500).unwrap();

@@ -1,6 +1,6 @@
-//! A write wants to be replicated. Proposals that wait together become as few log entries as their size allows, and
-//! wait no longer than until the entries before them are committed.
-//! Each is refused if the term or the epoch of the view that it was made from has moved.
+//! Proposes writes to Raft. Queued proposals are batched into as few log entries as the size limit allows, and wait at
+//! most until the preceding entries are committed. A proposal is rejected if the term or the epoch has changed since
+//! its read view was taken.
 
 use nokv_engine::fail_point;
 
@@ -13,12 +13,12 @@ use crate::request::{Proposal, Waiter};
 use crate::store::Deferral;
 use crate::{MonotonicTime, RegionError, RegionExt};
 
-/// By so much a write with an instruction may exceed the limit of an entry. A restore or a standby must be able to
-/// repeat the largest write of a client: with the two bounds of its range, and with a longer key in both its records.
+/// The number of bytes by which a write with an [`Instruction`] may exceed the entry size limit. A restore or a standby
+/// must be able to replay a client's largest write, and adds two range boundaries and a longer key in both records.
 const INSTRUCTION_ROOM_BYTES: usize = 512 << 10;
 
 impl Peer {
-    /// Takes a proposal in, or returns an error to its waiter at once.
+    /// Queues a proposal, or fails its waiter immediately if the proposal is rejected.
     pub fn propose(&mut self, proposal: Proposal, waiter: Waiter) {
         match self.check(&proposal) {
             Ok(()) => match proposed_entry(&proposal.batch) {
@@ -29,7 +29,7 @@ impl Peer {
         }
     }
 
-    /// An entry of the consistency check is never batched, and followers learn of its commit at once.
+    /// Proposes a consistency check entry. The entry is never batched, and its commit is broadcast immediately.
     fn propose_digest(&mut self, data: Vec<u8>, waiter: Waiter) {
         self.observe();
         match self.append(data) {
@@ -64,8 +64,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Whether the pipeline is full: as many entries are under way as may be at a time. What arrives meanwhile becomes
-    /// one entry: to commit many small ones costs every replica a write, a sync and a message each.
+    /// Whether the number of uncommitted entries has reached its limit. Proposals that arrive in the meantime are
+    /// batched into one entry, because each entry costs every replica a write, a sync and a message.
     fn is_pipeline_full(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         self.leads() && log.last_index() - log.committed >= self.round_trip.entries_max(&self.config)
@@ -75,29 +75,30 @@ impl Peer {
         self.raw.raft.raft_log.last_index()
     }
 
-    /// Whether this peer leads, and waits for the commit of the entry at `index`.
+    /// Whether this peer is the leader and the entry at `index` is not committed yet.
     pub(crate) fn awaits(&self, index: u64) -> bool {
         self.leads() && self.raw.raft.raft_log.committed < index
     }
 
-    /// The last entry in flight, if it needs a follower and the round trip is short enough for other writes to wait.
-    pub(crate) fn short_flight(&self) -> Option<u64> {
+    /// The index of the last uncommitted entry, if its commit needs a follower and the round-trip time is short enough
+    /// for pacing to delay other writes.
+    pub(crate) fn paced_index(&self) -> Option<u64> {
         let is_short = self.round_trip.is_short() && self.other_voters().next().is_some();
         Some(self.last_index()).filter(|last| is_short && self.awaits(*last))
     }
 
-    /// Whether proposals wait that need not wait any longer.
+    /// Whether there are queued proposals that should be proposed now.
     pub(super) fn has_due_proposals(&self) -> bool {
         self.proposals.is_due(self.config.entry_bytes_target, || !self.is_pipeline_full())
     }
 
-    /// Publishes whether the pipeline is full; as long as it is, the loop is not woken for proposals.
+    /// Publishes whether the pipeline is full. While it is full, new proposals do not wake the raft loop.
     pub(super) fn publish_pipeline_full(&self) {
         self.delegate.set_pipeline_full(self.is_pipeline_full());
     }
 
-    /// Hands the waiting proposals to raft, as entries of about the target size. `observe` has run: if this peer lost
-    /// its leadership since they were taken in, they are gone, so that raft never forwards one.
+    /// Passes the queued proposals to Raft, as entries of about the target size. `observe` must run first: it fails the
+    /// queued proposals if this peer has lost its leadership, so that Raft never forwards a proposal.
     pub(super) fn flush_proposals(&mut self, now: MonotonicTime, deferral: &mut Deferral) {
         if !self.has_due_proposals() {
             return;
@@ -107,7 +108,7 @@ impl Peer {
             self.propose_entry(data, waiters);
         }
         let last = self.raw.raft.raft_log.last_index();
-        // All may have been refused. An older entry must not count as sent now.
+        // If every proposal was rejected, `last` is an older entry, which must not be recorded as sent now.
         if last > before {
             deferral.note_proposed(&self.config);
             self.lease.appended(last, now);
@@ -135,38 +136,40 @@ impl Peer {
         }
     }
 
-    /// Whether the region may have marks that refuse the next entry when it is applied. For a write that was decided on
-    /// a view: the entries of earlier terms were applied by then.
+    /// Whether a restore or standby mark of the region may reject the next entry at apply time. Only this term's
+    /// entries are considered: a write computed from a read view follows the apply of all entries of earlier terms.
     fn may_be_marked(&self) -> bool {
         self.proposals.instructed_index > self.apply.index()
             || self.marks.has_seen_restore() && !self.marks.get(self.region_id()).restoring.is_empty()
             || self.marks.standby(self.region_id()).is_some_and(|mark| !mark.is_open())
     }
 
-    /// Proposes an entry, unless a replica may run a release that would stop at it. Every entry is proposed here.
+    /// Proposes an entry, unless some replica may run an older release that cannot apply it. Every normal entry is
+    /// proposed through this function.
     pub(super) fn append(&mut self, data: Vec<u8>) -> Result<(), RegionError> {
         let feature = data.first().copied().and_then(feature_of).expect("every kind of entry has a feature");
         // The error is temporary: this store may not have learned of a finished upgrade yet.
         self.cluster_version
             .require(feature)
             .map_err(|disabled| RegionError::ServerIsBusy { reason: disabled.to_string(), backoff_ms: 1_000 })?;
-        self.raw.propose(Vec::new(), data).map_err(|_| self.why_dropped())
+        self.raw.propose(Vec::new(), data).map_err(|_| self.dropped_proposal_error())
     }
 
-    /// Notes that the last entry of the log was proposed by this leader, for those who wait. Returns its index.
+    /// Registers `waiters` for the last log entry, which this leader has just proposed. Returns the entry's index.
     pub(super) fn note_proposed(&mut self, waiters: Vec<Waiter>) -> u64 {
         let (index, term) = (self.raw.raft.raft_log.last_index(), self.term());
         self.proposals.appended(InFlight { index, term, waiters });
         index
     }
 
-    /// raft-rs drops proposals without saying why; these are its reasons.
-    pub(super) fn why_dropped(&self) -> RegionError {
+    /// Works out why raft-rs dropped a proposal, because its error gives no reason.
+    pub(super) fn dropped_proposal_error(&self) -> RegionError {
         if !self.leads() {
             return self.not_leader();
         }
         if self.raw.raft.lead_transferee.is_some() {
-            // The transferee would name this peer in turn, and TiKV's clients follow a hint without a pause.
+            // Return no leader hint. The transferee would redirect the client back to this peer, and TiKV's clients
+            // follow hints without a backoff.
             return RegionError::NotLeader { region: self.region_id(), leader: None };
         }
         let reason = format!("region {} has too many uncommitted bytes", self.region.id);

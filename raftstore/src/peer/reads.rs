@@ -1,5 +1,5 @@
-//! The reads of one region that the lease does not cover: those that wait for a question to the quorum, for its answer,
-//! or until everything committed by then is applied.
+//! The pending ReadIndex reads of one region. A read first waits for a ReadIndex request to be sent, then for a quorum
+//! to confirm that request, and finally for the read index to be applied.
 
 use std::collections::VecDeque;
 
@@ -8,27 +8,27 @@ use nokv_engine::failpoint::{self, REUSE_READ_CONTEXT};
 use crate::request::ReadRequest;
 use crate::{MonotonicTime, RegionError};
 
-/// A leader's reads that wait.
+/// A leader's pending reads.
 ///
-/// Invariants: no two questions have the same number, since raft-rs may take a late answer to one as an answer to the
-/// other; a read is let go only at an applied index that covers what was committed when it was confirmed.
+/// Invariants: every ReadIndex request has a unique sequence number, because raft-rs could otherwise match a delayed
+/// response to the wrong request. A read completes only after its read index is applied.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// Not asked yet.
+    /// Reads for which no ReadIndex request has been sent yet.
     new: Vec<ReadRequest>,
-    /// Somebody wants the lease renewed, reads or not.
+    /// Whether a ReadIndex request is needed to renew the lease, even without reads.
     renew: bool,
-    /// Asked, the oldest question first.
-    asked: VecDeque<Asked>,
-    /// Confirmed at an index that is not applied yet.
+    /// The ReadIndex requests in flight, oldest first.
+    in_flight: VecDeque<ReadIndexRequest>,
+    /// Confirmed reads whose read index is not applied yet.
     confirmed: VecDeque<Confirmed>,
-    /// Number of the last question.
-    questions: u64,
+    /// The sequence number of the last ReadIndex request.
+    last_sequence: u64,
 }
 
 #[derive(Debug)]
-struct Asked {
-    question: u64,
+struct ReadIndexRequest {
+    sequence: u64,
     at: MonotonicTime,
     requests: Vec<ReadRequest>,
 }
@@ -41,45 +41,45 @@ struct Confirmed {
 }
 
 impl Reads {
-    /// Adds a read, for the next question.
+    /// Queues a read for the next ReadIndex request.
     pub(super) fn add(&mut self, request: ReadRequest) {
         self.new.push(request);
     }
 
-    /// Sets whether there is to be a question even if nobody reads, to renew the lease.
+    /// Sets whether to send a ReadIndex request even without reads, to renew the lease.
     pub(super) fn set_renew(&mut self, renew: bool) {
         self.renew = renew;
     }
 
-    /// Whether the quorum is to be asked.
-    pub(super) fn has_question(&self) -> bool {
+    /// Whether a ReadIndex request needs to be sent.
+    pub(super) fn needs_read_index(&self) -> bool {
         !self.new.is_empty() || self.renew
     }
 
-    /// Number of the question that is asked now, for all that wait for one.
-    pub(super) fn ask(&mut self, now: MonotonicTime) -> u64 {
+    /// Assigns all queued reads to a new ReadIndex request, and returns its sequence number.
+    pub(super) fn start_request(&mut self, now: MonotonicTime) -> u64 {
         self.renew = false;
-        self.questions += u64::from(!failpoint::is_on(REUSE_READ_CONTEXT));
-        let (question, requests) = (self.questions, std::mem::take(&mut self.new));
-        self.asked.push_back(Asked { question, at: now, requests });
-        question
+        self.last_sequence += u64::from(!failpoint::is_on(REUSE_READ_CONTEXT));
+        let (sequence, requests) = (self.last_sequence, std::mem::take(&mut self.new));
+        self.in_flight.push_back(ReadIndexRequest { sequence, at: now, requests });
+        sequence
     }
 
-    /// Number of questions so far.
-    pub(super) fn questions(&self) -> u64 {
-        self.questions
+    /// The number of ReadIndex requests so far.
+    pub(super) fn last_sequence(&self) -> u64 {
+        self.last_sequence
     }
 
-    /// Takes in the quorum's answer to a question, by a leader in `term`: its reads wait for `index` only. Returns when
-    /// it was asked; `None` if nobody waits for it any more.
-    pub(super) fn confirm(&mut self, is_it: impl Fn(u64) -> bool, index: u64, term: u64) -> Option<MonotonicTime> {
-        let position = self.asked.iter().position(|asked| is_it(asked.question))?;
-        let Asked { at, requests, .. } = self.asked.remove(position)?;
+    /// Records that a quorum confirmed a ReadIndex request in `term`. Its reads now wait for `index` to be applied.
+    /// Returns the time at which the request was sent, or `None` if it is no longer in flight.
+    pub(super) fn confirm(&mut self, is_match: impl Fn(u64) -> bool, index: u64, term: u64) -> Option<MonotonicTime> {
+        let position = self.in_flight.iter().position(|in_flight| is_match(in_flight.sequence))?;
+        let ReadIndexRequest { at, requests, .. } = self.in_flight.remove(position)?;
         self.confirmed.push_back(Confirmed { index, term, requests });
         Some(at)
     }
 
-    /// Lets those reads go whose index is applied.
+    /// Completes the reads whose read index is applied.
     pub(super) fn release(&mut self, applied_index: u64) {
         while let Some(ready) = self.confirmed.pop_front_if(|front| front.index <= applied_index) {
             for request in ready.requests {
@@ -88,30 +88,30 @@ impl Reads {
         }
     }
 
-    /// Puts reads whose question got no answer for `timeout` into the next one.
-    pub(super) fn repeat_lost(&mut self, now: MonotonicTime, timeout: std::time::Duration) {
-        while let Some(lost) = self.asked.pop_front_if(|front| now.since(front.at) > timeout) {
+    /// Queues again the reads whose ReadIndex request got no response within `timeout`.
+    pub(super) fn retry_timed_out(&mut self, now: MonotonicTime, timeout: std::time::Duration) {
+        while let Some(lost) = self.in_flight.pop_front_if(|front| now.since(front.at) > timeout) {
             self.new.extend(lost.requests);
         }
     }
 
-    /// Takes those out that have waited past their deadline, and are not part of a question now.
-    pub(super) fn take_late(&mut self, now: MonotonicTime) -> impl Iterator<Item = ReadRequest> {
+    /// Removes and returns the queued reads that are past their deadline. Reads in flight are not affected.
+    pub(super) fn take_expired(&mut self, now: MonotonicTime) -> impl Iterator<Item = ReadRequest> {
         self.new.extract_if(.., move |request| request.deadline <= now)
     }
 
-    /// Refuses whatever is not confirmed, since this peer no longer leads.
+    /// Fails all unconfirmed reads, because this peer is no longer the leader.
     pub(super) fn refuse(&mut self, not_leader: &RegionError) {
-        let asked = std::mem::take(&mut self.asked).into_iter().flat_map(|asked| asked.requests);
-        for request in std::mem::take(&mut self.new).into_iter().chain(asked) {
+        let in_flight = std::mem::take(&mut self.in_flight).into_iter().flat_map(|in_flight| in_flight.requests);
+        for request in std::mem::take(&mut self.new).into_iter().chain(in_flight) {
             let _ = request.done.send(Err(not_leader.clone()));
         }
         self.renew = false;
     }
 
-    /// Whether nobody waits.
+    /// Whether no read or lease renewal is pending.
     pub(super) fn is_empty(&self) -> bool {
-        !self.has_question() && self.asked.is_empty() && self.confirmed.is_empty()
+        !self.needs_read_index() && self.in_flight.is_empty() && self.confirmed.is_empty()
     }
 }
 
@@ -133,14 +133,14 @@ mod tests {
     }
 
     #[test]
-    fn a_read_waits_for_its_own_question_and_for_apply() {
+    fn read_waits_for_its_own_read_index_request_and_for_apply() {
         let mut reads = Reads::default();
         let mut first = add(&mut reads);
-        let question = reads.ask(MonotonicTime(10));
+        let sequence = reads.start_request(MonotonicTime(10));
         let mut second = add(&mut reads);
-        assert_ne!(reads.ask(MonotonicTime(20)), question);
-        assert_eq!(reads.confirm(|number| number == question, 7, 6), Some(MonotonicTime(10)));
-        assert_eq!(reads.confirm(|number| number == question, 7, 6), None, "it is answered once");
+        assert_ne!(reads.start_request(MonotonicTime(20)), sequence);
+        assert_eq!(reads.confirm(|number| number == sequence, 7, 6), Some(MonotonicTime(10)));
+        assert_eq!(reads.confirm(|number| number == sequence, 7, 6), None, "it is answered once");
         reads.release(6);
         assert_eq!(first.try_recv(), Ok(None));
         reads.release(7);
@@ -148,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_question_is_repeated_under_another_number_until_the_deadline() {
+    fn lost_read_index_request_is_retried_with_a_new_number_until_the_deadline() {
         let mut reads = Reads::default();
         let _result = add(&mut reads);
-        let lost = reads.ask(MonotonicTime(10));
-        reads.repeat_lost(MonotonicTime(110), TIMEOUT);
-        assert!(!reads.has_question(), "there is time left");
-        reads.repeat_lost(MonotonicTime(111), TIMEOUT);
-        assert!(reads.has_question() && reads.take_late(MonotonicTime(499)).next().is_none());
-        assert_ne!(reads.ask(MonotonicTime(111)), lost);
-        reads.repeat_lost(MonotonicTime(500), TIMEOUT);
-        assert_eq!(reads.take_late(MonotonicTime(500)).count(), 1);
+        let lost = reads.start_request(MonotonicTime(10));
+        reads.retry_timed_out(MonotonicTime(110), TIMEOUT);
+        assert!(!reads.needs_read_index(), "there is time left");
+        reads.retry_timed_out(MonotonicTime(111), TIMEOUT);
+        assert!(reads.needs_read_index() && reads.take_expired(MonotonicTime(499)).next().is_none());
+        assert_ne!(reads.start_request(MonotonicTime(111)), lost);
+        reads.retry_timed_out(MonotonicTime(500), TIMEOUT);
+        assert_eq!(reads.take_expired(MonotonicTime(500)).count(), 1);
         assert!(reads.is_empty());
     }
 }

@@ -1,6 +1,6 @@
-//! Effects that raft wants, as data: `collect` gathers what this loop iteration must write and may send; `persisted`
-//! reports to raft that it is on disk, and gathers what had to wait for that. Between the two the caller syncs once for
-//! all regions.
+//! Handles a peer's Raft `Ready`. `collect` adds the log writes, messages and committed entries to the ready batch. The
+//! caller then writes and syncs the log once for all regions. Finally, `persisted` advances Raft and adds the messages
+//! and entries that depended on the write.
 
 use nokv_engine::failpoint::{self, DO_NOT_SYNC, FORGET_COMMIT_BEHIND_SPLIT, SEND_BEFORE_SYNC};
 use nokv_proto::raft_serverpb::RaftMessage;
@@ -18,17 +18,17 @@ use crate::ready_batch::ReadyBatch;
 use crate::{MonotonicTime, RegionExt, StoreError};
 
 impl Peer {
-    /// Adds this peer's share to the ready batch. Nothing of it may leave out of order: first messages any time, the
-    /// log synced, then [`Peer::persisted`].
+    /// Adds this peer's `Ready` to the batch. The caller may send `first_messages` at any time, but must write and sync
+    /// the log before it calls [`Peer::persisted`].
     pub fn collect(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.now = now;
-        // Also if a merge has frozen it since: it takes part in nothing, but its children do.
+        // This is needed even if a merge has frozen the peer since the split, because the new regions are active.
         if self.written.take_split() && !failpoint::is_on(FORGET_COMMIT_BEHIND_SPLIT) {
             self.write_commit(batch);
         }
         if self.removing.is_none() {
             self.collect_ready(now, batch)?;
-            self.send_kept(batch);
+            self.send_deferred(batch);
         }
         batch.apply.extend(self.apply_or_delay(None));
         Ok(())
@@ -38,7 +38,7 @@ impl Peer {
         self.observe();
         self.flush_proposals(now, &mut batch.deferral);
         self.publish_pipeline_full();
-        self.ask_quorum(now);
+        self.request_read_index(now);
         if let Some((index, term)) = self.apply.take_compaction() {
             self.raw.mut_store().compact(index, term, &mut batch.log);
         }
@@ -56,7 +56,8 @@ impl Peer {
             self.restore(ready.snapshot(), batch);
         }
         let entries = self.apply_task(ready.take_committed_entries());
-        // A leader's clients wait for the effects; of a follower, the leader waits for its word only.
+        // A leader applies before the log write, because clients wait for the apply. A follower writes and responds
+        // first, because the leader waits only for its response.
         let to = if self.leads() { &mut batch.apply_first } else { &mut batch.apply };
         to.extend(entries);
         self.write(&ready, batch)?;
@@ -65,7 +66,7 @@ impl Peer {
         Ok(())
     }
 
-    /// The ready batch is on disk: adds what had to wait for it.
+    /// Advances Raft after the batch is persisted, and adds the messages and entries that depended on the write.
     pub fn persisted(&mut self, ready: Ready, batch: &mut ReadyBatch) {
         let mut light = self.raw.advance_append(ready);
         if self.owes_commit() {
@@ -74,7 +75,7 @@ impl Peer {
             self.post(light.take_messages(), batch, When::Last);
         }
         if let Some(index) = self.incoming.take_restored() {
-            // For raft, whose log begins there; whoever looks at the data waits for the report.
+            // Raft's log now starts at the snapshot index. Readers of the data still wait for the apply report.
             self.raw.advance_apply_to(index);
         }
         batch.apply.extend(self.apply_task(light.take_committed_entries()));
@@ -87,7 +88,7 @@ impl Peer {
         self.publish_progress();
     }
 
-    /// Whether raft has more to do.
+    /// Whether the peer has work for another iteration.
     pub fn has_more(&self) -> bool {
         self.removing.is_none()
             && (self.apply.compacts()
@@ -107,7 +108,7 @@ impl Peer {
                 self.send_snapshot(&message, batch);
                 continue;
             }
-            let leaving = self.keep_back(message, &batch.deferral);
+            let leaving = self.defer_or_send(message, &batch.deferral);
             let to = if when == When::First { &mut batch.first_messages } else { &mut batch.last_messages };
             to.extend(leaving.iter().flatten().filter_map(|message| self.encode(message)));
         }
@@ -127,9 +128,9 @@ impl Peer {
         Ok(())
     }
 
-    /// A split child of this region writes to its log from this ready batch on. The data that says so may be
-    /// lost in a crash while that log is kept, in an engine of its own. So it must be known from this region's log
-    /// alone that the split is committed: the child's group may be gone by then, and nobody left to say so.
+    /// Persists the commit index after a split, because the new regions write to their logs from this batch on. A crash
+    /// may lose the applied split but keep those logs, which can be in a separate engine. This region's log alone must
+    /// then show that the split is committed, because there may be no other replica left to report it.
     pub(super) fn write_commit(&mut self, batch: &mut ReadyBatch) {
         let log = &self.raw.raft.raft_log;
         let commit = log.committed.min(log.persisted);
@@ -138,7 +139,7 @@ impl Peer {
         self.raw.mut_store().set_hard_state(&hard_state, &mut batch.log);
     }
 
-    /// The task that applies these, if there are any and they cannot wait.
+    /// Returns the task that applies `entries`, or `None` if there are no entries or their apply is delayed.
     fn apply_task(&mut self, entries: Vec<Entry>) -> Option<ApplyTask> {
         let (first, last) = (entries.first()?.index, entries.last()?.index);
         self.suspend_lease_for_range_change(&entries);
@@ -149,8 +150,8 @@ impl Peer {
         self.apply_or_delay(Some(CommittedEntries { region_id, entries, in_flight, bytes, is_next: false }))
     }
 
-    /// Encodes a raft message in our envelope. `None` if its addressee is no member (any more), or if raft-rs made it
-    /// wrongly: it then counts as lost, and raft sends what is still needed.
+    /// Wraps a Raft message in a `RaftMessage` envelope. Returns `None` if the recipient is unknown, or if raft-rs
+    /// built a malformed append. The message then counts as lost, and Raft retransmits as needed.
     pub(super) fn encode(&self, message: &Message) -> Option<(StoreId, RaftMessage)> {
         if !is_continuous(message) {
             return None;
@@ -170,7 +171,7 @@ impl Peer {
             envelope.extra_ctx = self.welcome().unwrap_or_default();
         }
         if is_first_contact(message) {
-            // By this a store that has no peer of the region yet knows whether there is room for one.
+            // A store without a replica of the region uses the range to check for overlaps before it creates one.
             envelope.start_key = self.region.start_key.clone();
             envelope.end_key = self.region.end_key.clone();
         }
@@ -190,8 +191,8 @@ impl Peer {
     }
 }
 
-/// Whether a message may be the first that a peer gets from its group: a leader's heart-beat to one that has
-/// acknowledged nothing, or a campaign.
+/// Whether the message may be the first one that a peer receives from its group: a vote request, or a heartbeat to a
+/// peer that has acknowledged nothing.
 pub fn is_first_contact(message: &Message) -> bool {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit == 0,
@@ -200,10 +201,10 @@ pub fn is_first_contact(message: &Message) -> bool {
     }
 }
 
-/// Earliest moment for a message to leave.
+/// The earliest time at which a message may be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum When {
-    /// At once.
+    /// Before the log write.
     First,
     /// After the log write.
     Last,

@@ -216,7 +216,7 @@ impl Peer {
         }
         self.thaw();
         self.delegate.size().forget();
-        self.delegate.begin_anew(snapshot.region.epoch());
+        self.delegate.set_known_since(snapshot.region.epoch());
         put_snapshot_epoch(snapshot.region.region_id(), snapshot.region.epoch(), &mut batch.log.data);
         let apply = ApplyRecord::at(metadata.index, metadata.term);
         let arrival = Arrival { import: snapshot.import, clear, apply };

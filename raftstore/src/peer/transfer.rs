@@ -3,8 +3,8 @@
 //! 1. Ask: `peer/transfer.rs::transfer_leader` chooses a voter. The lease ends first and is not taken up again in this
 //!    term, since the request to campaign at once overrides what followers promised, and may arrive late.
 //! 2. Catch up: raft sends the transferee what it lacks, and takes no proposals meanwhile;
-//!    `peer/propose.rs::why_dropped` refuses them, and names no leader. If the transferee does not take over within an
-//!    election timeout, raft gives up: the leader goes on, and asks the quorum for each read.
+//!    `peer/propose.rs::dropped_proposal_error` rejects them without a leader hint. If the transferee does not take
+//!    over within an election timeout, raft aborts the transfer: the leader continues, and uses ReadIndex for reads.
 //! 3. Campaign: the transferee gets `MsgTimeoutNow` and campaigns at once. The others vote although they have just
 //!    heard from their leader; `peer/step.rs::withholds_vote` makes the same exception.
 //! 4. Each store: `peer/observe.rs::observe` shows the new leader to request threads. On the old one's store,

@@ -7,14 +7,14 @@ use nokv_transport::{PeerId, RegionId, StoreId};
 use protobuf::Message as _;
 use raft::eraftpb::Message;
 
-use super::{Store, is_word};
+use super::{Store, is_store_message};
 use crate::peer::{Addressed, Peer, is_first_contact, tombstone_message};
 use crate::{MonotonicTime, StoreError};
 
 impl Store {
     pub(super) fn raft_message(&mut self, message: RaftMessage, now: MonotonicTime) -> Result<(), StoreError> {
         self.context.delegates.disks().heard(&message);
-        if is_word(&message) {
+        if is_store_message(&message) {
             self.store_spoke(&message);
             return Ok(());
         }

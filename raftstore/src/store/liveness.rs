@@ -198,6 +198,6 @@ impl Store {
 }
 
 /// Whether a message is one store's word to another.
-pub(crate) fn is_word(message: &RaftMessage) -> bool {
+pub(crate) fn is_store_message(message: &RaftMessage) -> bool {
     message.region_id == NO_REGION
 }

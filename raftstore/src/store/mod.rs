@@ -1,5 +1,6 @@
-//! The peers of one raft loop, and what an iteration of it does: take in messages and time, collect what all peers want
-//! done, and carry on once it is on disk. No thread and no disk in here: `raft_loop` and the simulator drive it alike.
+//! The peers of one raft loop, and the three steps of an iteration: handle messages and ticks, collect a ready batch,
+//! and advance the peers after the batch is persisted. This module starts no threads and leaves log writes to its
+//! caller, so `raft_loop` and the simulator drive it in the same way.
 
 mod arrivals;
 mod changes;
@@ -19,7 +20,7 @@ use nokv_transport::{RegionId, StoreId};
 
 use crate::apply::ApplyTask;
 use crate::log_sizes::LogPressure;
-use crate::mailboxes::JOBS_WAIT;
+use crate::mailboxes::JOBS_PENDING;
 use crate::merge::Successor;
 use crate::message::StoreMessage;
 use crate::peer::Peer;
@@ -28,9 +29,9 @@ use crate::ready_batch::ReadyBatch;
 use crate::request::{Proposal, Waiter};
 use crate::{Clock, MonotonicTime, RegionError, StoreError};
 
-/// A raft loop's regions.
+/// The peers of one raft loop.
 ///
-/// Invariant: a peer that has something to do is in `dirty`, unless that is a proposal which waits in `pacing`.
+/// Invariant: a peer with pending work is in `dirty`, unless that work is a proposal that waits in `pacing`.
 #[derive(Debug)]
 pub struct Store {
     context: PeerContext,
@@ -41,26 +42,26 @@ pub struct Store {
     deferral: Deferral,
     release: deferral::ReleaseTimer,
     pacing: pacing::Pacing,
-    /// For apply, with the next ready batch: replicas that came into being, imports that nobody needs.
+    /// Apply tasks for the next ready batch, such as registering a new replica or discarding an unused import.
     tasks: Vec<ApplyTask>,
-    /// To be sent with the next ready batch: messages to peers that are none any more.
+    /// Messages for the next ready batch that are not part of a `Ready`, such as responses to removed peers.
     outbox: Vec<(StoreId, RaftMessage)>,
     liveness: liveness::Liveness,
     turns: snapshots::SnapshotTurns,
-    /// Peers that were active at the last tick.
+    /// The number of peers that were active at the last tick.
     active: usize,
-    /// As of the last tick.
+    /// The pressure on the total log size, as computed at the last tick.
     log_pressure: LogPressure,
-    /// Steps of a recovery that are not done. The lock is never contended; it makes the store `Sync`.
+    /// The unfinished recovery jobs. The lock is never contended. It only makes the store `Sync`.
     jobs: parking_lot::Mutex<Vec<Job>>,
 }
 
 pub(crate) use deferral::{Deferral, release_for, release_interval};
-pub(crate) use liveness::is_word;
+pub(crate) use liveness::is_store_message;
 pub(crate) use recovery::Job;
 
 impl Store {
-    /// A store with these peers, whose first tick is one tick from `now`.
+    /// Creates a store with the given peers. The first tick is due one tick interval after `now`.
     pub fn new(context: PeerContext, peers: Vec<Peer>, now: MonotonicTime) -> Self {
         let dirty = peers.iter().map(Peer::region_id).collect();
         let peers = peers.into_iter().map(|peer| (peer.region_id(), peer)).collect();
@@ -94,24 +95,24 @@ impl Store {
         self.context.config.sync_interval
     }
 
-    /// Its peers, by region.
+    /// The peers, ordered by region id.
     pub fn peers(&self) -> impl Iterator<Item = &Peer> {
         self.peers.values()
     }
 
-    /// Number of times that a peer was visited to collect its share of a ready batch.
+    /// The number of times that a peer was visited to collect its part of a ready batch.
     #[doc(hidden)]
     pub fn visits(&self) -> u64 {
         self.visits
     }
 
-    /// Whether some peer has something to do.
+    /// Whether there is work for the next ready batch.
     pub fn has_work(&self) -> bool {
         !self.dirty.is_empty() || !self.tasks.is_empty() || !self.outbox.is_empty()
     }
 
-    /// Ticks all peers if it is time. However late it is, it ticks once: time during which this store was stopped must
-    /// not count as time in which it heard nothing.
+    /// Ticks all peers if a tick is due. Missed ticks are skipped, because time in which this process was paused must
+    /// not count towards election timeouts.
     pub fn tick(&mut self, now: MonotonicTime) {
         self.release_due(now);
         self.end_batch(now);
@@ -125,12 +126,12 @@ impl Store {
         let hibernate_after = self.context.config.hibernate_after(self.active);
         self.active = 0;
         for (region, peer) in &mut self.peers {
-            let (has_work, words) = peer.tick(now, hibernate_after);
+            let (has_work, messages) = peer.tick(now, hibernate_after);
             if has_work {
                 self.active += 1;
                 self.dirty.insert(*region);
             }
-            self.outbox.extend(words);
+            self.outbox.extend(messages);
         }
         self.limit_logs();
         self.tick_merges();
@@ -138,12 +139,12 @@ impl Store {
         self.drop_forgotten();
     }
 
-    /// Ends all leases if the wall clock has moved against the monotonic one since the last look: the machine may have
-    /// stood still without knowing.
+    /// Expires all leases if the wall clock has jumped relative to the monotonic clock since the last call. The machine
+    /// may have been paused without the monotonic clock advancing.
     pub fn compare_clocks(&mut self, clock: &dyn Clock, now: MonotonicTime) {
         let mut lead = clock.wall_lead();
         if !self.context.wall_lead.is_still(lead) {
-            // Looked at twice, since this thread may have been held up between the one clock and the other.
+            // Read the offset again, because this thread may have been preempted between reading the two clocks.
             lead = clock.wall_lead();
         }
         if !self.context.wall_lead.is_still(lead) {
@@ -152,10 +153,10 @@ impl Store {
         self.context.wall_lead.set(lead);
     }
 
-    /// Takes in one message.
+    /// Processes one message.
     ///
     /// # Errors
-    /// If this store must not go on.
+    /// If the store must stop.
     pub fn handle(&mut self, message: StoreMessage, now: MonotonicTime) -> Result<(), StoreError> {
         match message {
             StoreMessage::Raft(message) => self.raft_message(message, now)?,
@@ -167,8 +168,10 @@ impl Store {
                 }
             },
             StoreMessage::RenewLease(region) => self.wake(region).into_iter().for_each(Peer::renew_lease),
-            // It wakes nobody: where all are hibernated, all know.
-            StoreMessage::BroadcastCommit(region) => self.look_at(region).into_iter().for_each(Peer::broadcast_commit),
+            // This does not wake a hibernated peer: in a hibernated region, every peer knows the commit index.
+            StoreMessage::BroadcastCommit(region) => {
+                self.mark_dirty(region).into_iter().for_each(Peer::broadcast_commit);
+            }
             StoreMessage::Unreachable(store) => self.unreachable(store),
             StoreMessage::Applied(reports) => {
                 for report in reports {
@@ -201,7 +204,7 @@ impl Store {
                     peer.snapshot_sent(to.0, arrived);
                 }
             }
-            StoreMessage::Cleared(JOBS_WAIT) => self.take_jobs(),
+            StoreMessage::Cleared(JOBS_PENDING) => self.take_jobs(),
             StoreMessage::Cleared(region) => self.context.delegates.cleared(region),
             StoreMessage::TransferLeader { region, to, done } => {
                 let begun = match self.wake(region) {
@@ -219,33 +222,33 @@ impl Store {
         Ok(())
     }
 
-    /// Messages to `store` were lost: its peers will be probed instead of flooded.
+    /// Reports that messages to `store` were lost, so that leaders switch their peers on that store to the probe state.
     pub fn unreachable(&mut self, store: StoreId) {
         self.peers.values_mut().for_each(|peer| peer.unreachable(store));
     }
 
-    /// Has the named peer of a new group campaign at once.
+    /// Makes the peer of a new Raft group campaign immediately.
     ///
     /// # Errors
-    /// If raft cannot.
+    /// If raft-rs fails to start the campaign.
     pub fn campaign_first(&mut self, region: RegionId) -> Result<(), StoreError> {
         self.wake(region).map_or(Ok(()), Peer::campaign_first)
     }
 
-    /// Has the peer of a new group wait for one on another store to campaign first.
+    /// Makes the peer of a new Raft group wait, so that a peer on another store campaigns first.
     pub fn await_first_leader(&mut self, region: RegionId) {
         if let Some(peer) = self.peers.get_mut(&region) {
             peer.await_first_leader();
         }
     }
 
-    /// Gathers what all peers want done.
+    /// Adds the log writes, messages and apply tasks of all dirty peers to `batch`.
     ///
     /// # Errors
-    /// If this store must not go on.
+    /// If the store must stop.
     pub fn collect(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.run_jobs(now)?;
-        // A replica that came into being may have committed entries already: apply must know it first.
+        // A new replica may already have committed entries, so it must be registered with the applier first.
         batch.apply.append(&mut self.tasks);
         self.end_batch(now);
         self.visits += self.dirty.len() as u64;
@@ -282,7 +285,8 @@ impl Store {
         Ok(())
     }
 
-    /// Freezes or destroys the peer, or has it restore a snapshot, if that is due. Returns the snapshot's region.
+    /// Freezes the peer, destroys it, or restores its pending snapshot, if one of these is due. Returns the region of
+    /// the restored snapshot.
     fn advance_changes(&mut self, region: RegionId, batch: &mut ReadyBatch) -> Result<Option<Successor>, StoreError> {
         self.freeze_if_due(region);
         let Some(peer) = self.peers.get_mut(&region) else { return Ok(None) };
@@ -293,7 +297,8 @@ impl Store {
         peer.take_due_snapshot().map_or(Ok(None), |snapshot| self.restore(snapshot))
     }
 
-    /// The batch's log is written, and synced where it asked for that: adds what had to wait.
+    /// Advances the peers after the batch's log is written, and synced if required. Adds the messages and apply tasks
+    /// that depended on the write to `batch`.
     pub fn persisted(&mut self, batch: &mut ReadyBatch) {
         let mut readies = std::mem::take(&mut batch.readies);
         std::mem::swap(&mut self.deferral, &mut batch.deferral);
@@ -327,15 +332,15 @@ impl Store {
         }
     }
 
-    /// The peer of `region`, made active for something that it has to do.
+    /// Returns the peer of `region` after marking it dirty and waking it from hibernation.
     fn wake(&mut self, region: RegionId) -> Option<&mut Peer> {
-        let peer = self.look_at(region)?;
+        let peer = self.mark_dirty(region)?;
         peer.wake();
         Some(peer)
     }
 
-    /// The peer of `region`, because of something that may leave it more to do.
-    pub(crate) fn look_at(&mut self, region: RegionId) -> Option<&mut Peer> {
+    /// Returns the peer of `region` after marking it dirty, so that the next `collect` visits it.
+    pub(crate) fn mark_dirty(&mut self, region: RegionId) -> Option<&mut Peer> {
         let peer = self.peers.get_mut(&region)?;
         self.dirty.insert(region);
         Some(peer)

@@ -1,7 +1,8 @@
-//! One batch of proposals in flight for each raft loop. Proposals that arrive meanwhile form the next batch, and share
-//! its syncs, frames and wake-ups, as the writes to one region share an entry.
+//! Pacing keeps one batch of proposals in flight per raft loop. Proposals that arrive in the meantime form the next
+//! batch, so that different regions share syncs, network frames and wake-ups.
 //!
-//! A proposal that waits is already in its peer. Only the visit is postponed, so any other visit proposes it earlier.
+//! A waiting proposal is already queued in its peer. Pacing only postpones the peer's visit by `Store::collect`, so a
+//! visit for any other reason proposes the write earlier.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use super::Store;
 use crate::MonotonicTime;
 use crate::peer::Peer;
 
-/// A batch with entries of fewer regions holds nothing back: the load is light, or the regions batch by themselves.
+/// A batch that covers fewer regions does not delay later proposals. Either the load is light, or each region already
+/// batches its own writes.
 const REGIONS_MIN: usize = 3;
 
 /// The batch in flight, and the regions that wait for it.
@@ -19,8 +21,8 @@ const REGIONS_MIN: usize = 3;
 /// Invariant: `waiting` is empty unless `until` is set.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    /// The first entries of the batch, by region and index. A follower acknowledges a batch in one frame, so the commit
-    /// of any entry stands for all.
+    /// The region and index of the first entries of the batch. A follower acknowledges a whole batch in one frame, so
+    /// the batch counts as committed when any of these entries is committed.
     entries: Vec<(RegionId, u64)>,
     /// Set while the batch is in flight: the time at which proposals stop waiting for it.
     pub(super) until: Option<MonotonicTime>,
@@ -28,22 +30,23 @@ pub(super) struct Pacing {
 }
 
 impl Pacing {
-    /// The set in which a region with a new proposal waits for its visit.
+    /// Returns the set to which a region with a new proposal is added: `waiting` while a batch is in flight, or else
+    /// `dirty`.
     pub(super) fn queue<'a>(&'a mut self, dirty: &'a mut BTreeSet<RegionId>) -> &'a mut BTreeSet<RegionId> {
         if self.until.is_some() { &mut self.waiting } else { dirty }
     }
 
-    /// Notes the entry that a visit of `peer` has proposed, if any.
+    /// Records the entry that `peer` proposed during its visit, if any.
     pub(super) fn watch(&mut self, peer: &Peer, last_index_before: u64) {
         if self.until.is_none() && self.entries.len() < REGIONS_MIN {
-            let proposed = peer.short_flight().filter(|last| *last > last_index_before);
+            let proposed = peer.paced_index().filter(|last| *last > last_index_before);
             self.entries.extend(proposed.map(|last| (peer.region_id(), last)));
         }
     }
 }
 
 impl Store {
-    /// After the visits of an iteration: further proposals wait, if it has proposed to enough regions.
+    /// Makes later proposals wait if this iteration has proposed entries in enough regions. Called after all visits.
     pub(super) fn begin_batch(&mut self, now: MonotonicTime) {
         if self.pacing.until.is_some() {
             return;
@@ -57,7 +60,7 @@ impl Store {
         }
     }
 
-    /// Has the waiting regions visited, if the batch is no longer in flight or has taken too long.
+    /// Marks the waiting regions dirty if the batch is no longer in flight or has timed out.
     pub(super) fn end_batch(&mut self, now: MonotonicTime) {
         let Some(until) = self.pacing.until else { return };
         let is_in_flight = |(region, index): &(_, u64)| self.peers.get(region).is_some_and(|it| it.awaits(*index));

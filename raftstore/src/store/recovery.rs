@@ -116,7 +116,7 @@ impl Store {
             let (record, apply) = (RegionRecord::load(view, id)?, ApplyRecord::load(view, id)?);
             delegates.marks().load(view, id)?;
             let mut peer = Peer::load(&self.context, record.region, &apply, now)?;
-            peer.delegate().begin_anew(load_snapshot_epoch(view, id)?);
+            peer.delegate().set_known_since(load_snapshot_epoch(view, id)?);
             if let Liveness::Merging(prepared) = record.liveness {
                 peer.resume_merge(prepared);
             }

@@ -1,5 +1,5 @@
-//! Messages go out; raft is notified of those that do not: whoever is unreachable is probed until it answers, and whose
-//! link is full is sent less.
+//! Sends Raft messages and reports send failures to the peers. A leader probes an unreachable follower until it
+//! responds, and sends less to a follower whose send queue is full.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use nokv_transport::{Network, RegionId, SendRefused, StoreId};
 use super::Store;
 
 impl Store {
-    /// Sends `messages`, in order. Returns how many the network refused.
+    /// Sends `messages` in order. Returns the number of messages that the network rejected.
     pub fn send(&mut self, network: &dyn Network, messages: &mut Vec<(StoreId, RaftMessage)>) -> u64 {
         if messages.is_empty() {
             return 0;
@@ -28,7 +28,7 @@ impl Store {
             }
         }
         network.flush();
-        // Once for each store: it looks at every region.
+        // Report each store only once, because a report iterates over all regions.
         unreachable.into_iter().for_each(|store| self.unreachable(store));
         for (region, store) in full {
             self.peers.get_mut(&region).into_iter().for_each(|peer| peer.link_full(store));

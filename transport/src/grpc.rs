@@ -1,6 +1,8 @@
-//! The network between nodes (feature `grpc`): raft messages on connections of their own, snapshots over gRPC, both on
-//! the port that serves gRPC.
-//! `network` sends and owns the links, `drive` keeps a link's stream up, `receive` is the other end.
+//! The network between nodes (feature `grpc`). Raft messages use dedicated TCP connections and snapshots use gRPC, both
+//! on the gRPC port.
+//!
+//! A *link* is the outgoing queue and connection to one store. `network` owns the links, `drive` keeps each link
+//! connected, and `receive` and `arrivals` handle incoming connections.
 
 mod accept;
 mod arrivals;

@@ -1,77 +1,47 @@
-//! The network between nodes: raft messages from store to store, over TCP or in memory, behind one small trait.
+//! The network between nodes. This crate carries Raft messages and snapshots from store to store, over TCP in a real
+//! cluster and in memory in the simulator. A store sends through the [`Network`] trait and receives through [`Inbox`].
+//!
+//! The feature `grpc` enables the TCP implementation, `grpc::GrpcNetwork`. The feature `connect` enables the parts that
+//! clients use too: gRPC channels, TLS and connection limits. [`memory::MemoryNetwork`] is always available.
 //!
 //! ```text
 //!   raft loops ──send(to, message)──► Network                         Inbox ◄── raft_message(message)
-//!   (never wait)  flush()               │                               ▲  ◄── unreachable(store)
+//!   (never block) flush()               │                               ▲  ◄── unreachable(store)
 //!                                       ▼                               │
 //!   nodes:   queue (bounded) ► frame ► socket ═════ TCP ═════► RaftTransportService (checked envelopes)
-//!            one of each for every store we send to; a driver task dials, watches, pauses, dials again
+//!            one of each per destination store; a driver task connects, monitors, backs off and reconnects
 //!
 //!   memory:  link (faults, seeded) ► events by (time, order) ► deliver_one / deliver_due by the simulator
 //! ```
 //!
-//! # Map
-//! | file | what it is |
-//! | --- | --- |
-//! | `address.rs` | the ids of stores, regions and peers |
-//! | `address_book.rs` | addresses of stores, changeable at run time |
-//! | `doorkeeper.rs` | admission of other nodes: [`Doorkeeper`] (feature `grpc`) |
-//! | `rate.rs` | what one who asks may take in a second: [`Rate`] |
-//! | `seldom.rs` | rate limit of repeated log lines: [`Seldom`] |
-//! | `test_waits.rs` | fixed times that tests shorten |
-//! | `buffered.rs` | TCP connections that gather small writes, for both ends of gRPC (feature `connect`) |
-//! | `channel.rs` | a channel for gRPC that shows a token, if there is one, and its dialer (feature `connect`) |
-//! | `recipient.rs` | the node that a gRPC call is meant for (feature `connect`) |
-//! | `connections/` | the limit on accepted connections, for all ports of a process (feature `connect`) |
-//! | `tls/` | certificates, and the connections that they protect (feature `connect`) |
-//! | `unary.rs` | a channel for unary gRPC calls, directly on HTTP/2 (feature `connect`) |
-//! | `unsent.rs` | the limit on what waits in the socket of such a channel, at both ends (feature `connect`) |
-//! | `network.rs` | the interface: [`Network`], [`Inbox`], [`Poller`], [`SendRefused`] |
-//! | `snapshot.rs` | snapshots: [`SnapshotSource`], [`SnapshotSink`], [`SnapshotReport`] |
-//! | `memory.rs` | [`memory::MemoryNetwork`]: stores, partitions, clogs, crashes |
-//! | `memory/faults.rs` | its settings: seed, bounds, faults of links |
-//! | `memory/snapshot.rs` | snapshots through faulty links |
-//! | `memory/link.rs` | one directed link and its random choices |
-//! | `memory/send.rs` | an endpoint; the choice of a message's arrival or loss |
-//! | `memory/deliver.rs` | the steps, and their results |
-//! | `grpc.rs` | the network between nodes (feature `grpc`) |
-//! | `grpc/options.rs` | all bounds and times |
-//! | `grpc/wire.rs` | the protocol of a connection for raft messages |
-//! | `grpc/accept.rs` | such connections distinguished from those for gRPC, on the same port |
-//! | `grpc/network.rs` | `grpc::GrpcNetwork`: the links of one node |
-//! | `grpc/link.rs` | one link: queue, counters, state, connection |
-//! | `grpc/queue.rs` | the bounded queue, and its batches |
-//! | `grpc/drive.rs` | the task of a link: dial, watch, pause |
-//! | `grpc/backoff.rs` | pauses between attempts |
-//! | `grpc/cipher.rs` | what encrypts raft's connections, without a runtime |
-//! | `grpc/connect.rs` | setup of a channel and of a server |
-//! | `grpc/arrivals.rs` | the receiving end of such connections, where a raft loop polls |
-//! | `grpc/hello.rs` | a node's identity beside gRPC requests |
-//! | `grpc/speakers.rs` | one process at a time speaks for a store |
-//! | `grpc/receive.rs` | the service that receives other nodes' messages |
-//! | `grpc/snapshot_send.rs`, `grpc/snapshot_receive.rs` | a snapshot's own connection, both ends |
-//! | `grpc/snapshot_transfers.rs` | snapshots that are being received, and outlast a broken connection |
-//! | `grpc/counters.rs` | the counters, and their names |
-//!
 //! # Invariants
-//! 1. `send` and `flush` never wait: no dialling, and a socket that takes no more is left to the driver task.
-//! 2. What waits for a store is bounded in messages and bytes. A full queue refuses; it does not grow. At most one
-//!    frame waits anywhere but in the queue and in the kernel.
-//! 3. A store's queue, task and connection are its own: a dead or slow store costs the others nothing.
-//! 4. No loss without a trace: a refused message is an error; a lost one is counted, and the inbox is notified that the
-//!    store is unreachable, once for each attempt. (A connection that breaks may lose what it was already given.)
-//! 5. On one link, messages arrive in the order of sending, but for losses, unless a connection is replaced by another
-//!    or the in-memory network was set to reorder. Raft needs none of this.
-//! 6. A message is handed to the inbox only if its envelope is whole, names this store as the receiver, and comes on a
-//!    connection whose node was admitted by its hello; nodes that send none are not checked.
-//! 7. A snapshot has a connection of its own, so that it never delays a heartbeat; its sender gets exactly one result,
-//!    at the latest after a deadline; at most a few chunks of it are in memory at either end.
-//! 8. The in-memory network under one thread is a function of its seed and the calls made.
+//! 1. `send` and `flush` never block. The driver task opens connections, and finishes writes to a full socket.
+//! 2. The queue for each store is bounded in messages and bytes, and rejects messages when it is full. At most one
+//!    frame per store is buffered outside the queue and the kernel.
+//! 3. Each store has its own queue, task and connection, so a dead or slow store does not delay the others.
+//! 4. Message loss is reported. A rejected message returns an error. A dropped message is counted, and the inbox is
+//!    notified that the store is unreachable, once per connection attempt. A connection that breaks may also lose
+//!    messages that were already written to it.
+//! 5. Messages to one store arrive in the order in which they were sent, unless the connection is replaced or the
+//!    in-memory network is set to reorder. Raft does not depend on this order.
+//! 6. A message is delivered to the inbox only if its envelope is complete, it is addressed to this store, and the
+//!    sender was admitted on the basis of its hello (handshake) message. Older nodes that send no hello skip admission.
+//! 7. A snapshot uses its own connection, so it never delays a heartbeat. The sender receives exactly one result, at
+//!    the latest at a deadline. Each end holds at most a few chunks in memory.
+//! 8. On a single thread, the in-memory network is deterministic: the same seed and calls produce the same deliveries.
 //!
-//! # Deliberately absent
-//! - Acknowledgements, resending, deduplication: raft has them.
-//! - TinyKV's `Snapshot` call: its files are not ours; it is refused with a clear text.
-//! - Compression: payloads are small or incompressible more often than not, and the CPU is the scarce part.
+//! # Where new code belongs
+//! - Behaviour that replication relies on belongs in the traits in `network.rs`. Implement it in both networks, and
+//!   test it in `tests/networks/contract.rs`, which runs against both.
+//! - The format of a Raft connection is defined in `grpc/wire.rs`, and must stay compatible with released nodes. Limits
+//!   and timeouts belong in `grpc/options.rs`.
+//! - A new simulated fault belongs in [`memory`], and must take its random choices from the seed.
+//! - Code that interprets the Raft message inside an envelope belongs in the raftstore crate.
+//!
+//! # Not provided
+//! - Acknowledgements, retransmission and deduplication, because Raft provides them.
+//! - TinyKV's `Snapshot` call, because its file format differs. The call is rejected with an explanation.
+//! - Compression, because most payloads are small or incompressible, and CPU time is the scarcer resource.
 
 mod address;
 mod address_book;

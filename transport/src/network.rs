@@ -1,5 +1,5 @@
-//! The interface between replication and a network. Both sides return at once; waiting, retrying and forgetting are the
-//! network's own business.
+//! The traits between Raft replication and the network. Sending and delivering a message never block: the network
+//! implementation does all queueing, reconnecting and dropping.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -8,66 +8,68 @@ use nokv_proto::raft_serverpb::RaftMessage;
 
 use crate::{OutgoingSnapshot, SnapshotSink, StoreId};
 
-/// Sends raft messages to other stores. Every call returns at once: a dead or slow store costs its own messages only.
+/// Sends Raft messages to other stores. No call blocks, so a dead or slow store delays only its own messages.
 pub trait Network: Debug + Send + Sync + 'static {
-    /// Queues `message` for the store `to`. Raft messages may be lost, repeated and reordered; raft copes.
+    /// Queues `message` for the store `to`. Messages may be lost, duplicated or reordered, which Raft tolerates.
     ///
     /// # Errors
-    /// The message is dropped and the error says why; the sender reports to raft that the peer is unreachable.
+    /// If the message was dropped. The caller should report the peer as unreachable to Raft.
     fn send(&self, to: StoreId, message: RaftMessage) -> Result<(), SendRefused>;
 
-    /// Writes the messages of this thread out, as far as that needs no waiting. To be called after every run of
-    /// messages; one that is never followed by it may stay in the queue.
+    /// Writes as many queued messages as possible without blocking. Call this after every series of sends, or the
+    /// messages may stay in the queue.
     fn flush(&self) {}
 
-    /// Begins to send `message` (which describes a snapshot) and its chunks to the store `to`, on a stream of their own
-    /// and never faster than the receiver takes them. The report is always sent, at the latest after the network's own
-    /// deadline.
+    /// Starts to send a snapshot, described by `message`, to the store `to`. The chunks use a separate stream with flow
+    /// control. The result is always reported, at the latest when the network's deadline expires.
     fn send_snapshot(&self, to: StoreId, message: RaftMessage, snapshot: OutgoingSnapshot);
 }
 
-/// Sleep of a raft loop's thread while it has nothing to do. With the poller of a network, the thread itself reads
-/// messages; otherwise another one would have to be woken in between.
+/// Blocks a raft loop's thread while it is idle. With a network's poller, that thread also reads the incoming messages
+/// itself, which saves waking another thread.
 pub trait Poller: Debug + Send {
-    /// Sleeps until a message arrives or the waker is called, perhaps less, and for `timeout` at most; zero only polls.
+    /// Blocks until a message arrives, the waker is called or `timeout` expires. It may return early. A zero timeout
+    /// only polls.
     fn sleep(&mut self, timeout: Duration);
 
-    /// Hands the messages that had arrived by the end of the last sleep to the inbox.
+    /// Delivers to the inbox the messages that had arrived when the last `sleep` returned.
     fn take_in(&mut self);
 
-    /// Ends the sleep, or the next one if nobody sleeps.
+    /// Returns a function that interrupts the current `sleep`, or the next one if the thread is not sleeping.
     fn waker(&self) -> Box<dyn Fn() + Send + Sync>;
 }
 
-/// Receiver of other stores' messages. Called from network threads; every call returns at once.
+/// Receives messages from other stores. It is called from network threads, and only `snapshot` may block.
 pub trait Inbox: Debug + Send + Sync + 'static {
-    /// A raft message for a peer of this store. It is dropped without a word when this store's mailbox is full.
+    /// Delivers a Raft message to a peer on this store. The message is silently dropped if the mailbox is full.
     fn raft_message(&self, message: RaftMessage);
 
     /// Messages to `store` were lost (connection refused or broken); reported at most once per connection attempt.
     fn unreachable(&self, store: StoreId);
 
-    /// Begins to receive a snapshot, described by `message`; its chunks go to the sink. May wait for the disk.
+    /// Starts to receive the snapshot that `message` describes, and returns the sink for its chunks. May block on the
+    /// disk.
     ///
     /// # Errors
-    /// It is not accepted, now or at all; the text says why and goes back to the sender.
+    /// If the snapshot is rejected, temporarily or permanently. The reason is returned to the sender.
     fn snapshot(&self, message: RaftMessage) -> Result<Box<dyn SnapshotSink>, String>;
 }
 
-/// Reason why a message was not queued. Whatever it is, the message is gone and raft will send again if needed.
+/// The reason why a message was not queued. The message is dropped in every case, and Raft retransmits as needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendRefused {
-    /// The address book has no such store. Sending again helps once the book has it.
+    /// The store is not in the address book. A retry can succeed after the store is added.
     #[error("no address is known for the store")]
     UnknownStore,
-    /// The store's queue is full: it is down, or slower than we are. Later messages may pass.
+    /// The store's queue is full, because the store is down or slow. Later messages may be accepted.
     #[error("the send queue for the store is full")]
     QueueFull,
     /// The last connection attempt failed and the next is not due yet. The attempt was reported to
     /// [`Inbox::unreachable`].
     #[error("the store is not connected, and the next attempt is not due yet")]
     Disconnected,
-    /// The message is over the size that a receiver takes: it can never pass, so the sender must make smaller ones.
+    /// The message exceeds the receiver's size limit. A retry cannot succeed, so the sender must build smaller
+    /// messages.
     #[error("the message is larger than the receiver's limit")]
     TooLarge,
 }

@@ -1,5 +1,5 @@
-//! The receiving end of all connections for raft messages. A raft loop's thread polls here: a message wakes it and is
-//! read by it, where another thread would have to be woken in between.
+//! Polls and reads all incoming Raft connections. The poller runs on a raft loop's thread, so an incoming message wakes
+//! that thread directly, without a handoff from a network thread.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,15 +19,15 @@ use super::network::GrpcNetwork;
 use super::or_unknown;
 use super::receive::RaftTransportService;
 use super::speakers::Speaker;
-use super::wire::{Frames, say_goodbye};
+use super::wire::{Frames, close_with_reason};
 use crate::tls::Peer;
 use crate::{Inbox, Poller, StoreId};
 
-/// Size of a read.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// Maximum number of connections that are read after one poll; further ones are after the next.
+/// The maximum number of connections that are read after one poll. The others are read after the next poll.
 const EVENTS_MAX: usize = 256;
-/// Token of the waker. Connections count from one.
+/// The token of the waker. Connection tokens start at 1.
 const WAKER: Token = Token(0);
 
 /// Poller of all connections for raft messages. Dropping it closes them.
@@ -43,11 +43,11 @@ pub struct Arrivals {
     service: RaftTransportService,
 }
 
-/// News for the poller.
+/// A notification to the poller.
 #[derive(Debug)]
 pub(super) enum Arrival {
     Accepted(Box<Accepted>),
-    /// Certificates of connections are not valid any more.
+    /// The certificates of some connections are no longer valid.
     Ended,
 }
 
@@ -55,17 +55,17 @@ pub(super) enum Arrival {
 #[derive(Debug)]
 pub(super) struct Accepted {
     pub(super) stream: std::net::TcpStream,
-    /// What encrypts it, if anything does.
+    /// The TLS state, if the connection is encrypted.
     pub(super) cipher: Option<Cipher>,
-    /// The store that it speaks for; `None` for a node that sends no hello, which is not checked.
+    /// The store that the sender identified itself as. `None` for an older node that sends no hello and is not checked.
     pub(super) speaker: Option<Speaker>,
-    /// Who is at the other end, if this node knows TLS.
+    /// The identity of the remote end, if TLS is configured on this node.
     pub(super) peer: Option<Arc<Peer>>,
-    /// The recovery number in its hello.
+    /// The recovery number from the sender's hello.
     pub(super) recovery_number: u64,
 }
 
-/// A connection, and the part of a frame that has arrived.
+/// An incoming connection and its partially received frame.
 #[derive(Debug)]
 struct Connection {
     speaker: Option<Speaker>,
@@ -78,30 +78,31 @@ struct Connection {
     from: Option<StoreId>,
 }
 
-/// Queue of accepted connections.
+/// The sending end of the queue of notifications to the poller.
 #[derive(Clone, Debug)]
-pub(super) struct Door {
+pub(super) struct ArrivalSender {
     accepted: Sender<Arrival>,
     waker: Arc<Waker>,
 }
 
-impl Door {
-    /// Passes a connection on, to be read from now on; without a reader it is closed. Or has those end that have to.
-    pub(super) fn bring(&self, arrival: Arrival) {
+impl ArrivalSender {
+    /// Sends a notification to the poller and wakes it. If the poller was dropped, an accepted connection is closed.
+    pub(super) fn notify(&self, arrival: Arrival) {
         if self.accepted.send(arrival).is_ok() {
-            // The poller checks for it whenever it is woken.
+            // The poller drains the queue whenever it is woken.
             let _ = self.waker.wake();
         }
     }
 }
 
 impl Arrivals {
-    /// Creates the poller, which hands messages to `inbox`, and the service that brings connections to it.
+    /// Creates the poller, which delivers messages to `inbox`, and the service that passes accepted connections to it.
     pub(super) fn open(network: Arc<GrpcNetwork>, inbox: Arc<dyn Inbox>) -> io::Result<(RaftTransportService, Self)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (sender, accepted) = channel();
-        let service = RaftTransportService { network, inbox, door: Door { accepted: sender, waker: waker.clone() } };
+        let service =
+            RaftTransportService { network, inbox, arrivals: ArrivalSender { accepted: sender, waker: waker.clone() } };
         let arrivals = Arrivals {
             poll,
             events: Events::with_capacity(EVENTS_MAX),
@@ -131,7 +132,7 @@ impl Arrivals {
                     let arrived = BytesMut::new();
                     let mut connection =
                         Connection { speaker, peer, recovery_number, stream, cipher, arrived, frames, from: None };
-                    // What came with the end of the handshake is not in the socket any more: no event is raised for it.
+                    // Bytes that were read together with the handshake raise no poll event, so process them now.
                     match connection.take_bytes(&[], &self.service) {
                         Ok(()) => drop(self.connections.insert(token, connection)),
                         Err(end) => connection.end(end, &self.service),
@@ -146,7 +147,7 @@ impl Arrivals {
 }
 
 impl Arrivals {
-    /// Closes the connections whose certificates are not valid any more: their nodes come again with others.
+    /// Closes the connections whose certificates are no longer valid. The senders reconnect with new certificates.
     fn end_outdated(&mut self) {
         self.connections.retain(|_, connection| {
             let has_ended = connection.peer.as_ref().is_some_and(|peer| peer.has_ended());
@@ -161,7 +162,7 @@ impl Arrivals {
 
 impl Poller for Arrivals {
     fn sleep(&mut self, timeout: Duration) {
-        // An error is an interruption: the caller comes back.
+        // An error means that the poll was interrupted. The caller polls again.
         let _ = self.poll.poll(&mut self.events, Some(timeout));
     }
 
@@ -186,7 +187,7 @@ impl Poller for Arrivals {
 
     fn waker(&self) -> Box<dyn Fn() + Send + Sync> {
         let waker = self.waker.clone();
-        // The eventfd would have to be full of wake-ups for this to fail.
+        // This can fail only if the eventfd's counter overflows.
         Box::new(move || drop(waker.wake()))
     }
 }
@@ -199,15 +200,15 @@ impl fmt::Debug for Arrivals {
 
 /// Reason for the end of a connection.
 enum End {
-    /// The other end closed it, or it was lost.
+    /// The connection was closed or lost.
     Closed(String),
-    /// It sent a message that is refused.
+    /// The sender sent an invalid message.
     Refused(Status),
 }
 
 impl Connection {
-    /// Reads all that has arrived, its end as well if it `is_ended`. It is not much: raft bounds what it sends
-    /// unanswered.
+    /// Reads all available bytes, and the end of the stream if `is_ended` is set. The amount is bounded, because Raft
+    /// limits its messages in flight.
     fn take_in(&mut self, is_ended: bool, buffer: &mut [u8], service: &RaftTransportService) -> Result<(), End> {
         loop {
             let read = match self.stream.read(buffer) {
@@ -218,24 +219,25 @@ impl Connection {
                 Err(error) => return Err(End::Closed(error.to_string())),
             };
             self.take_bytes(buffer.get(..read).unwrap_or_default(), service)?;
-            // No more is there, and what comes raises a new event; but an end that was signalled already does not.
+            // After a short read, the socket is empty and new data raises a new event. A close that was already
+            // signalled raises no new event, so it must be read now.
             if read < buffer.len() && !is_ended {
                 return Ok(());
             }
         }
     }
 
-    /// Takes in what was read, and hands over the batches that are whole.
+    /// Buffers the bytes that were read, and delivers every complete batch to the inbox.
     fn take_bytes(&mut self, read: &[u8], service: &RaftTransportService) -> Result<(), End> {
         if self.recovery_number < service.network.recovery_number() {
-            // The sender connects again, and is admitted or told why not.
+            // The sender reconnects, and is then either admitted or rejected with a reason.
             return Err(End::Closed("it was opened before a recovery".to_owned()));
         }
         match &mut self.cipher {
             None => self.arrived.extend_from_slice(read),
             Some(cipher) => {
                 let taken = cipher.receive(read, &mut self.arrived).and_then(|()| {
-                    // A change of keys is answered; if the socket is full, with the next one.
+                    // Respond to a TLS key update. If the socket is full, a later call sends the response.
                     match cipher.send(&mut BytesMut::new(), &mut self.stream) {
                         Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
                         _ => Ok(()),
@@ -265,7 +267,7 @@ impl Connection {
             }
             End::Refused(status) => {
                 warn!(logger, "rejected a raft message"; "from" => or_unknown(self.from), "why" => status.message());
-                service.network.runtime.spawn(say_goodbye(
+                service.network.runtime.spawn(close_with_reason(
                     self.stream.into(),
                     self.cipher,
                     status.message().to_owned(),

@@ -74,7 +74,7 @@ impl Cipher {
     }
 
     /// `words` and the end of the connection, encrypted.
-    pub(super) fn last_words(&mut self, words: &str) -> Vec<u8> {
+    pub(super) fn encrypt_close_reason(&mut self, words: &str) -> Vec<u8> {
         let mut encrypted = Vec::new();
         let mut plain = BytesMut::from(words);
         // A buffer takes everything.

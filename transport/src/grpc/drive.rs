@@ -1,5 +1,5 @@
-//! The task of a link: wait for a message, dial, send until the connection ends, pause, again.
-//! Only this task dials, changes the link's state, reports the store as unreachable and logs about it.
+//! The task of a link repeats four steps: wait for a message, connect, send until the connection ends, and back off.
+//! Only this task connects, changes the link's state, and reports and logs that the store is unreachable.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,16 +11,17 @@ use super::backoff::Backoff;
 use super::link::{Link, LinkState};
 use super::network::InboxSlot;
 use super::options::GrpcOptions;
-use super::wire::{NotWelcome, dial, dial_older};
+use super::wire::{DialError, dial, dial_older};
 use crate::tls::{Peer, Tls, is_bad_certificate};
 use crate::{AddressBook, Doorkeeper, Seldom};
 
-/// Number of checks of a connection within the stall timeout.
-const LOOKS_PER_STALL: u32 = 4;
-/// Number of hellos in a row that are closed instead of answered before the node is taken for one that knows no hello.
+/// The number of times that a connection is checked within the stall timeout.
+const CHECKS_PER_STALL: u32 = 4;
+/// After this many consecutive connections are closed without a response to the hello, the remote node is assumed to
+/// run an older version that does not support hellos.
 const CLOSED_HELLOS_MAX: u32 = 3;
-/// Minimum interval of these checks, whatever the options say.
-const SHORTEST_LOOK: Duration = Duration::from_millis(1);
+/// The minimum interval between stall checks, regardless of the options.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// The driver of one link.
 #[derive(Debug)]
@@ -34,31 +35,32 @@ pub(super) struct Driver {
     logger: Logger,
     backoff: Backoff,
     refusals: Seldom,
-    /// Hellos in a row that were closed instead of answered.
+    /// The number of consecutive connections that were closed without a response to the hello.
     closed_hellos: u32,
-    /// True if the last line above debug was about a failure; further failures are logged at debug.
+    /// Whether a failure has been logged since the last successful connection. Further failures are logged at debug
+    /// level.
     failure_logged: bool,
 }
 
-/// Reason for the end of an attempt.
+/// The reason why a connection or a connection attempt ended.
 enum Ended {
-    /// The connection did not come up.
+    /// The connection could not be established.
     NotConnected(String),
-    /// The node there rejects this one, or this one is not a member of the cluster any more.
+    /// The remote node rejected this node, or this node is no longer a member of the cluster.
     Refused(String),
-    /// It was up and was lost, or the receiver ended it.
+    /// The established connection was lost, or the receiver closed it.
     Broken(String),
-    /// It accepted no bytes for too long.
+    /// The connection accepted no bytes within the stall timeout.
     Stalled,
-    /// The address book has another address.
+    /// The store's address has changed.
     Moved,
-    /// The address book has the store no more.
+    /// The store was removed from the address book.
     Removed,
-    /// Its certificate is not valid any more, or TLS is spoken now where it was not.
+    /// The connection's certificate is no longer valid, or the connection is unencrypted and TLS is now in use.
     Outdated(String),
 }
 
-/// Returns when the connection to `peer` has to end, and why.
+/// Waits until the TLS layer requires the connection to `peer` to be closed, and returns the reason.
 async fn until_ended(peer: Option<&Peer>) -> String {
     match peer {
         Some(peer) => peer.ended().await.unwrap_or_default(),
@@ -80,7 +82,7 @@ impl Driver {
         Driver { link, book, doorkeeper, tls, inbox, options, logger, backoff, refusals, closed_hellos, failure_logged }
     }
 
-    /// Runs until the store leaves the address book, or the task is aborted.
+    /// Runs until the store is removed from the address book, or the task is aborted.
     pub(super) async fn run(mut self) {
         loop {
             self.link.queue.wait_for_message().await;
@@ -135,9 +137,10 @@ impl Driver {
             Err(why) => return Ended::Refused(why),
         };
         let dialled = tokio::time::timeout(limit, async {
-            // Nodes that know no hello know no encryption either.
+            // Nodes that do not support hellos do not support TLS either.
             let needs_tls = self.tls.as_ref().is_some_and(|tls| !tls.may_fall_back());
-            // A proxy closes connections too, and the next node behind it may belong to another cluster.
+            // Never omit the hello once this node has a cluster id. A proxy also closes connections, and the next node
+            // behind the proxy may belong to another cluster.
             if self.closed_hellos < CLOSED_HELLOS_MAX || needs_tls || hello.cluster_id != 0 {
                 dial(address, &hello, &self.options, self.tls.as_ref()).await
             } else {
@@ -146,23 +149,24 @@ impl Driver {
         });
         let dialled = dialled.await;
         self.closed_hellos = match &dialled {
-            Ok(Err(NotWelcome::Closed)) if self.closed_hellos < CLOSED_HELLOS_MAX => self.closed_hellos + 1,
+            Ok(Err(DialError::Closed)) if self.closed_hellos < CLOSED_HELLOS_MAX => self.closed_hellos + 1,
             _ => 0,
         };
         let stream = match dialled {
             Ok(Ok(stream)) => stream,
-            Ok(Err(NotWelcome::Closed)) => {
+            Ok(Err(DialError::Closed)) => {
                 return Ended::NotConnected("the connection was closed without a response".to_owned());
             }
-            Ok(Err(NotWelcome::Unreachable(error))) => {
-                // The store may reach all others meanwhile, and look well. The text has the time, so it is always new.
+            Ok(Err(DialError::Unreachable(error))) => {
+                // Warn, because the store may otherwise appear healthy. The error text contains the time, so the rate
+                // limit uses a fixed key.
                 if is_bad_certificate(&error) && self.refusals.is_due("certificate") {
                     warn!(self.logger, "rejected the store's certificate"; "address" => %address,
                           "why" => %error);
                 }
                 return Ended::NotConnected(error.to_string());
             }
-            Ok(Err(NotWelcome::Refused(why))) => return Ended::Refused(format!("{address}: {why}")),
+            Ok(Err(DialError::Refused(why))) => return Ended::Refused(format!("{address}: {why}")),
             Err(_) => return Ended::NotConnected(format!("connection timed out after {limit:?}")),
         };
         self.link.counters.connects.increment();
@@ -177,24 +181,25 @@ impl Driver {
             ended = self.watch(address) => ended,
             why = until_ended(peer.as_deref()) => Ended::Outdated(why),
         };
-        // A connection that breaks at once, again and again, must not be dialled in a tight loop.
+        // Reset the backoff only after a long-lived connection, to avoid reconnecting in a tight loop.
         if up_since.elapsed() >= self.options.backoff_max {
             self.backoff.reset();
         }
         ended
     }
 
-    /// Returns when the connection has to end: it is stalled, or leads to an old address of the store.
+    /// Returns when the connection must be closed because it has stalled, or the store's address was changed or
+    /// removed.
     async fn watch(&self, address: &Arc<str>) -> Ended {
-        let mut looks = interval((self.options.stall_timeout / LOOKS_PER_STALL).max(SHORTEST_LOOK));
-        // After a pause of this whole process one look is due, not many: the connection needs time to go on, too.
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks = interval((self.options.stall_timeout / CHECKS_PER_STALL).max(CHECK_INTERVAL_MIN));
+        // After the process was paused, run one check instead of all missed ones, so the connection has time to resume.
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seen = self.link.queue.progress().batches_taken;
-        let mut stuck_looks = 0;
-        // The first look is at once and says nothing.
-        looks.tick().await;
+        let mut stalled_checks = 0;
+        // The first tick completes immediately, so skip it.
+        checks.tick().await;
         loop {
-            looks.tick().await;
+            checks.tick().await;
             match self.book.get(self.link.store) {
                 None => return Ended::Removed,
                 Some(now) if now != *address => return Ended::Moved,
@@ -202,8 +207,8 @@ impl Driver {
             }
             let progress = self.link.queue.progress();
             let stuck = progress.messages > 0 && progress.batches_taken == seen;
-            stuck_looks = if stuck { stuck_looks + 1 } else { 0 };
-            if stuck_looks > LOOKS_PER_STALL {
+            stalled_checks = if stuck { stalled_checks + 1 } else { 0 };
+            if stalled_checks > CHECKS_PER_STALL {
                 return Ended::Stalled;
             }
             seen = progress.batches_taken;

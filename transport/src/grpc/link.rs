@@ -1,6 +1,6 @@
-//! The link to one store: its queue, its counters, and its connection while there is one. The sending thread writes to
-//! the socket itself: to wake another thread for that would take longer. A link connects when it has a message; it
-//! pauses after a failure, and drops messages meanwhile.
+//! A link holds the send queue, the counters and the current connection for one store. The sending thread writes to the
+//! socket itself, which is faster than waking another thread. A link connects when it has a message to send. After a
+//! failure, it backs off and drops messages until the next attempt.
 
 use std::io;
 use std::pin::pin;
@@ -17,10 +17,10 @@ use super::cipher::{Cipher, NonBlocking};
 use super::counters::LinkCounters;
 use super::options::GrpcOptions;
 use super::queue::Queue;
-use super::wire::{encode, last_words};
+use super::wire::{encode, read_close_reason};
 use crate::{SendRefused, StoreId, tls};
 
-/// Size above which the memory of the buffer is freed after one large message.
+/// The write buffer is freed instead of reused if a large message has grown it beyond this size.
 const FRAMES_BYTES_KEPT: usize = 2 << 20;
 
 /// State shared by senders and the link's task.
@@ -29,25 +29,25 @@ pub(super) struct Link {
     pub(super) store: StoreId,
     pub(super) queue: Queue,
     pub(super) counters: LinkCounters,
-    /// Notified when the store is known to be up, to end a pause.
+    /// Notified when the store is known to be up, which ends the backoff.
     pub(super) store_is_up: Notify,
     state: AtomicU8,
     outgoing: Mutex<Option<Outgoing>>,
-    /// Notified when the socket's buffer is full; the link's task goes on when it has room again.
+    /// Notified when the socket's buffer is full. The link's task resumes writing when the socket is writable.
     blocked: Notify,
 }
 
-/// An open connection, and its encoded bytes: a part of one batch at most.
+/// An open connection and its unwritten bytes, which belong to at most one batch.
 #[derive(Debug)]
 struct Outgoing {
     stream: Arc<TcpStream>,
     frames: BytesMut,
-    /// What encrypts it, if anything does. The link's task reads with it.
+    /// The TLS state, if the connection is encrypted. The link's task also uses it for reading.
     cipher: Option<Arc<Mutex<Cipher>>>,
 }
 
 impl Outgoing {
-    /// Writes the encoded bytes, as far as the socket takes them now.
+    /// Writes as many of the encoded bytes as the socket accepts without blocking.
     fn write(&mut self) -> io::Result<()> {
         if let Some(cipher) = &self.cipher {
             return cipher.lock().send(&mut self.frames, &mut NonBlocking(&self.stream));
@@ -64,15 +64,15 @@ impl Outgoing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum LinkState {
-    /// There is no connection, and nothing to send since.
+    /// There is no connection, and no attempt is in progress.
     Idle,
-    /// An attempt is in progress; messages wait for it.
+    /// A connection attempt is in progress, and messages are queued.
     Connecting,
     /// The connection is up (or not yet known to be broken).
     Connected,
-    /// The last attempt failed; messages are dropped until the next.
+    /// The link is backing off after a failure. Messages are dropped until the next attempt.
     Pausing,
-    /// The store left the address book; the link is over.
+    /// The store was removed from the address book, and the link is closed permanently.
     Retired,
 }
 
@@ -107,12 +107,12 @@ impl Link {
         sent
     }
 
-    /// Sends over `stream` until it ends; returns the reason.
+    /// Sends messages over `stream` until the connection ends, and returns the reason why it ended.
     pub(super) async fn use_connection(&self, stream: tls::Stream) -> String {
         let (stream, cipher) = stream.into_parts();
         let (stream, cipher) = (Arc::new(stream), cipher.map(|cipher| Arc::new(Mutex::new(Cipher::new(cipher)))));
-        let _used = Used::new(self, Arc::clone(&stream), cipher.clone());
-        let mut end = pin!(last_words(&stream, cipher.as_deref()));
+        let _guard = ConnectionGuard::new(self, Arc::clone(&stream), cipher.clone());
+        let mut end = pin!(read_close_reason(&stream, cipher.as_deref()));
         loop {
             self.flush();
             tokio::select! {
@@ -125,7 +125,7 @@ impl Link {
         }
     }
 
-    /// Writes the queued messages, as far as the socket accepts them now. The rest follows from the link's task.
+    /// Writes as many queued messages as the socket accepts without blocking. The link's task writes the rest.
     pub(super) fn flush(&self) {
         let mut outgoing = self.outgoing.lock();
         let Some(outgoing) = outgoing.as_mut() else { return };
@@ -133,7 +133,7 @@ impl Link {
             match outgoing.write() {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return self.blocked.notify_one(),
-                // The link's task hears of it as well, by reading.
+                // The link's task detects the failure too, when it reads from the socket.
                 Err(_) => return,
             }
             let Some(batch) = self.queue.take_batch() else { return };
@@ -158,17 +158,17 @@ impl Link {
     }
 }
 
-/// Guard for the time in which a link has a connection. Messages that were not written by its end are lost.
-struct Used<'a>(&'a Link);
+/// A guard that keeps a connection installed in the link. Unwritten bytes are lost when the guard is dropped.
+struct ConnectionGuard<'a>(&'a Link);
 
-impl<'a> Used<'a> {
+impl<'a> ConnectionGuard<'a> {
     fn new(link: &'a Link, stream: Arc<TcpStream>, cipher: Option<Arc<Mutex<Cipher>>>) -> Self {
         *link.outgoing.lock() = Some(Outgoing { stream, frames: BytesMut::new(), cipher });
         Self(link)
     }
 }
 
-impl Drop for Used<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         *self.0.outgoing.lock() = None;
     }

@@ -1,5 +1,5 @@
-//! `GrpcNetwork`: the links to all stores, made when the first message for a store comes.
-//! Sending takes a read lock and the link's queue lock, nothing else; it may be called from any thread.
+//! `GrpcNetwork` owns the links to all stores, and creates each link on the first message to its store.
+//! Any thread may send. Sending takes only a read lock and the lock of the link's queue.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -30,23 +30,23 @@ pub struct GrpcNetwork {
     pub(super) options: GrpcOptions,
     pub(super) counters: NodeCounters,
     pub(super) logger: Logger,
-    /// True once the node shuts down: streams from other stores end.
+    /// Set to true when the node shuts down, which ends the streams from other stores.
     pub(super) stopping: watch::Sender<bool>,
     pub(super) book: AddressBook,
     pub(super) runtime: Handle,
-    /// Connected process of each store.
+    /// Tracks which process is connected as each store.
     pub(super) speakers: Arc<Speakers>,
-    /// Limits the log lines about rejected nodes.
+    /// Rate-limits the log lines about rejected nodes.
     pub(super) refusals: Seldom,
     doorkeeper: OnceLock<Arc<dyn Doorkeeper>>,
     tls: OnceLock<Tls>,
     /// One permit for each snapshot that may be sent at the same time.
     pub(super) snapshot_permits: Semaphore,
-    /// The same for those that are received.
+    /// One permit for each snapshot that may be received at the same time.
     pub(super) receive_permits: Semaphore,
     pub(super) transfers: Transfers,
     inbox: Arc<InboxSlot>,
-    /// Of this network itself, for the tasks that send snapshots.
+    /// A weak reference to this network, for the tasks that send snapshots.
     this: Weak<GrpcNetwork>,
     links: RwLock<BTreeMap<StoreId, Driven>>,
 }
@@ -62,16 +62,16 @@ struct Driven {
 pub struct LinkStatus {
     /// The store at the other end.
     pub store: StoreId,
-    /// State of its connection.
+    /// The state of the connection.
     pub state: LinkState,
-    /// Messages that wait.
+    /// The number of queued messages.
     pub queued_messages: usize,
-    /// Their encoded size.
+    /// The encoded size of the queued messages.
     pub queued_bytes: usize,
 }
 
 impl GrpcNetwork {
-    /// The network of the node `store`, whose tasks run on `runtime`. Nothing is dialled yet.
+    /// Creates the network of the node `store`. Its tasks run on `runtime`. No connection is opened yet.
     #[must_use]
     pub fn start(
         store: StoreId,
@@ -101,20 +101,20 @@ impl GrpcNetwork {
         })
     }
 
-    /// Sets the `doorkeeper`, which checks other nodes and has this one's identity. To be called before anything is
-    /// sent or served; without it, no store is checked.
+    /// Sets the `doorkeeper`, which admits other nodes and provides this node's identity. Call this before sending or
+    /// serving. Without a doorkeeper, every node is admitted.
     pub fn guard(&self, doorkeeper: Arc<dyn Doorkeeper>) {
-        // A second one would come too late for what the first has let in.
+        // A second call is ignored, because the first doorkeeper may already have admitted connections.
         let _ = self.doorkeeper.set(doorkeeper);
     }
 
-    /// Encrypts connections from now on. To be called before anything is sent or served.
+    /// Enables TLS. Call this before sending or serving.
     pub fn encrypt(&self, tls: Tls) {
-        // A second one would come too late for what the first has let in.
+        // A second call is ignored, because connections may already use the first configuration.
         let _ = self.tls.set(tls);
     }
 
-    /// The identity, if connections are encrypted.
+    /// The TLS configuration, if there is one.
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.get()
     }
@@ -127,19 +127,19 @@ impl GrpcNetwork {
         self.doorkeeper.get().map_or(0, |doorkeeper| doorkeeper.recovery_number())
     }
 
-    /// Hands messages and reports of unreachable stores to `inbox` from now on; the service has to be added to a gRPC
-    /// server. Messages arrive while a thread sleeps in the poller. The network holds the inbox until
-    /// [`shutdown`](GrpcNetwork::shutdown).
+    /// Starts to deliver messages and reports of unreachable stores to `inbox`. The caller must add the returned
+    /// service to a gRPC server, and poll the returned [`Arrivals`] to receive messages. The network holds the inbox
+    /// until [`shutdown`](GrpcNetwork::shutdown).
     ///
     /// # Errors
-    /// If the system has no more files to open.
+    /// If the process has run out of file descriptors.
     pub fn attach(self: &Arc<GrpcNetwork>, inbox: Arc<dyn Inbox>) -> io::Result<(RaftTransportService, Arrivals)> {
         self.inbox.set(Some(Arc::clone(&inbox)));
         Arrivals::open(Arc::clone(self), inbox)
     }
 
-    /// Closes all links (queued messages are dropped) and all streams and connections from other stores, so that a
-    /// server which waits for its streams can stop. Later messages are refused.
+    /// Closes all links and all incoming streams and connections, so that a server that waits for its streams can stop.
+    /// Queued messages are dropped, and later messages are rejected.
     pub fn shutdown(&self) {
         self.stopping.send_replace(true);
         let links = std::mem::take(&mut *self.links.write());
@@ -150,7 +150,7 @@ impl GrpcNetwork {
         self.inbox.set(None);
     }
 
-    /// Notifies the link to `store` that it is up: if it pauses after a failure, it connects now.
+    /// Reports that `store` is up. If its link is backing off, the backoff ends immediately.
     pub fn store_is_up(&self, store: StoreId) {
         if let Some(driven) = self.links.read().get(&store) {
             driven.link.store_is_up.notify_waiters();
@@ -172,7 +172,7 @@ impl GrpcNetwork {
         self.links.read().iter().map(status).collect()
     }
 
-    /// All counters and gauges, for whoever exports metrics.
+    /// All counters and gauges, for the metrics exporter.
     #[must_use]
     pub fn samples(&self) -> Vec<Sample> {
         let mut samples = self.counters.samples().to_vec();
@@ -232,7 +232,7 @@ impl Network for GrpcNetwork {
     }
 
     fn send_snapshot(&self, to: StoreId, message: RaftMessage, snapshot: OutgoingSnapshot) {
-        // Without a strong handle the network is being dropped, and the snapshot with it.
+        // If the upgrade fails, the network is being dropped, and the snapshot is dropped too.
         if let Some(this) = self.this.upgrade() {
             this.begin_snapshot(to, message, snapshot);
         }
@@ -251,7 +251,7 @@ impl fmt::Debug for GrpcNetwork {
     }
 }
 
-/// Slot for the inbox: it is created after the network, because replication needs the network first.
+/// Holds the inbox, which is set later because the raftstore needs the network before it can create the inbox.
 #[derive(Debug, Default)]
 pub(super) struct InboxSlot {
     inbox: Mutex<Option<Arc<dyn Inbox>>>,
@@ -260,7 +260,7 @@ pub(super) struct InboxSlot {
 impl InboxSlot {
     fn set(&self, inbox: Option<Arc<dyn Inbox>>) {
         let before = std::mem::replace(&mut *self.inbox.lock(), inbox);
-        // Outside of the lock: the last handle of an inbox may run code of the store's.
+        // Drop the old inbox outside the lock, because its destructor may run the store's code.
         drop(before);
     }
 

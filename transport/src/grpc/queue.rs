@@ -1,5 +1,5 @@
-//! The messages that wait for one store: bounded by count and bytes, filled by any thread, emptied in batches.
-//! The link's task is woken by a first message only where it waits for one, to dial.
+//! The send queue for one store. It is bounded in messages and bytes, filled by any thread, and drained in batches.
+//! A message wakes the link's task only if the task is waiting for a first message in order to connect.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,8 +22,8 @@ pub(super) struct Queue {
     state: Mutex<State>,
 }
 
-/// Invariants: `bytes` is the sum of the messages' sizes; a closed queue is empty; `waker` is there only while the link
-/// waits for a first message.
+/// Invariants: `bytes` is the sum of the message sizes. A closed queue is empty. `waker` is set only while the link's
+/// task waits for a first message.
 #[derive(Debug)]
 struct State {
     messages: VecDeque<Waiting>,
@@ -67,13 +67,13 @@ impl Queue {
         }
     }
 
-    /// Queues `message`, or refuses it. Never waits but for the lock, which nobody holds for long.
+    /// Queues or rejects `message`. Blocks only on the queue's lock, which is always held briefly.
     pub(super) fn push(&self, message: RaftMessage) -> Result<(), SendRefused> {
         let message_bytes = message.encoded_len();
         if message_bytes > self.message_bytes_max {
             return Err(SendRefused::TooLarge);
         }
-        // One byte of tag and the length before each message.
+        // In a frame, each message is preceded by a one-byte tag and its length.
         let frame_bytes = 1 + prost::length_delimiter_len(message_bytes) + message_bytes;
         let waker = {
             let mut state = self.state.lock();
@@ -94,7 +94,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Waits until there is a message. For one task.
+    /// Waits until the queue is not empty. Only one task may wait at a time.
     pub(super) async fn wait_for_message(&self) {
         poll_fn(|cx| {
             let mut state = self.state.lock();
@@ -103,7 +103,7 @@ impl Queue {
         .await;
     }
 
-    /// Takes all queued messages, up to the size of a frame.
+    /// Removes and returns as many queued messages as fit in one frame.
     pub(super) fn take_batch(&self) -> Option<Batch> {
         let mut state = self.state.lock();
         if state.messages.is_empty() {
@@ -113,13 +113,13 @@ impl Queue {
         Some(state.take(self.batch_bytes_max))
     }
 
-    /// Drops all queued messages, returns their number, and refuses further ones until the queue is opened.
+    /// Drops all queued messages and returns their number. New messages are rejected until `open` is called.
     pub(super) fn close(&self) -> usize {
         let mut state = self.state.lock();
         state.open = false;
         state.bytes = 0;
         let dropped = std::mem::take(&mut state.messages);
-        // Messages are freed outside of the lock, so that no sender waits for it.
+        // Free the messages outside the lock, so that senders are not blocked.
         drop(state);
         dropped.len()
     }
@@ -187,7 +187,7 @@ mod tests {
         })
     }
 
-    /// 103 bytes encoded (tag, length, the region's two), 105 in a frame.
+    /// A message that takes 103 bytes encoded (99 of payload, 2 of tag and length, 2 of region id), and 105 in a frame.
     fn message() -> RaftMessage {
         RaftMessage { region_id: 1, message: vec![0; 99].into(), ..RaftMessage::default() }
     }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_refuses_by_count_and_by_bytes() {
+    fn full_queue_rejects_by_count_and_by_bytes() {
         let by_count = queue(2, 10_000, 10_000);
         let by_bytes = queue(1000, 210, 10_000);
         for full in [by_count, by_bytes] {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_queue_takes_any_message_that_may_be_sent_at_all() {
+    fn empty_queue_accepts_any_message_within_the_message_size_limit() {
         let queue = queue(10, 50, 50);
         assert_eq!(queue.push(message()), Ok(()), "larger than the queue's bound, but alone");
         assert_eq!(queue.push(message()), Err(SendRefused::QueueFull));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_woken_by_the_first_message_only() {
+    fn only_the_first_message_wakes_the_waiting_task() {
         let queue = queue(100, 100_000, 100_000);
         let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(Arc::clone(&wakes));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_queue_takes_and_gives_nothing() {
+    fn closed_queue_is_empty_and_rejects_messages() {
         let queue = queue(100, 100_000, 100_000);
         queue.push(message()).unwrap();
         assert_eq!(queue.close(), 1);

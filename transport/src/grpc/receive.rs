@@ -1,5 +1,5 @@
-//! The receiving side: messages from other stores are checked, one by one, and handed to this store's inbox. The sender
-//! of a wrong one gets the reason, so that it can log it and pause.
+//! Validates each message from another store and delivers it to this store's inbox. The sender of an invalid message
+//! receives the reason, so that it can log the error and back off.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,49 +14,50 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::arrivals::{Accepted, Arrival, Door};
+use super::arrivals::{Accepted, Arrival, ArrivalSender};
 use super::cipher::Cipher;
 use super::connect::whole_story;
 use super::hello::heard;
 use super::network::GrpcNetwork;
 use super::or_unknown;
 use super::speakers::Speaker;
-use super::wire::{hear, refuse, welcome};
+use super::wire::{read_hello, refuse, welcome};
 use crate::tls::{Peer, Stream as Connection, TlsMode};
 use crate::{Inbox, StoreId};
 
-/// The service `nokvpb.RaftTransport`, and the node-to-node part of `tinykvpb.TinyKv`. Clones are the same service.
+/// The service `nokvpb.RaftTransport`, and the node-to-node part of `tinykvpb.TinyKv`. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct RaftTransportService {
     pub(super) network: Arc<GrpcNetwork>,
     pub(super) inbox: Arc<dyn Inbox>,
-    pub(super) door: Door,
+    pub(super) arrivals: ArrivalSender,
 }
 
 impl RaftTransportService {
-    /// The service with its limits, to be added to a `tonic` server.
+    /// Wraps the service, with its message size limit, for use in a `tonic` server.
     #[must_use]
     pub fn into_server(self) -> RaftTransportServer<RaftTransportService> {
         let frame_bytes_max = self.network.options.frame_bytes_max();
         RaftTransportServer::new(self).max_decoding_message_size(frame_bytes_max)
     }
 
-    /// Whether this node knows TLS.
+    /// Whether TLS is configured on this node.
     #[must_use]
     pub fn has_identity(&self) -> bool {
         self.network.tls().is_some()
     }
 
-    /// TinyKv's `Raft` stream: the same messages, one to a frame. Ends when the sender does, or when the node stops.
+    /// Serves TinyKv's `Raft` stream, which carries one message per frame. Returns when the sender closes the stream or
+    /// the node stops.
     ///
     /// # Errors
-    /// A message is not for this store or not whole; the text says which. The rest of the stream is not read.
+    /// If a message is incomplete or addressed to another store. The rest of the stream is not read.
     pub async fn accept_raft_stream<S>(&self, mut stream: S) -> Result<Done, Status>
     where
         S: Stream<Item = Result<RaftMessage, Status>> + Unpin,
     {
         if self.network.tls().is_some_and(|tls| tls.mode() == TlsMode::Require) {
-            // Nothing in it says that a node has sent it; NoKV's own nodes have connections of their own.
+            // This stream does not prove that its sender is a node. NoKV nodes use dedicated connections instead.
             return Err(Status::permission_denied("this call does not accept raft messages with --tls require"));
         }
         let mut stopping = self.network.stopping.subscribe();
@@ -89,7 +90,8 @@ impl RaftTransportService {
         Status::unimplemented("this call does not accept raft snapshots: TinyKV's snapshot format is not supported")
     }
 
-    /// Accepts a connection of another node for raft messages, if the doorkeeper admits it.
+    /// Performs the handshake of an incoming Raft connection, and passes the connection to the poller if the doorkeeper
+    /// admits the node.
     pub(super) async fn receive_from(self, mut stream: Connection) {
         let GrpcNetwork { options, counters, logger, .. } = self.network.as_ref();
         if let Some(user) = stream.peer().filter(|peer| !peer.may_act_as_node()) {
@@ -101,12 +103,12 @@ impl RaftTransportService {
             )
             .await;
         }
-        let heard = timeout(options.connect_timeout, hear(&mut stream, options)).await;
+        let heard = timeout(options.connect_timeout, read_hello(&mut stream, options)).await;
         let heard = heard.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let recovery_number = heard.iter().flatten().next().map_or(0, |hello| hello.recovery_number);
         let speaker = match heard {
             Ok(None) => None,
-            Ok(Some(hello)) => match self.let_in(hello, stream.tcp().peer_addr().ok()).await {
+            Ok(Some(hello)) => match self.admit_node(hello, stream.tcp().peer_addr().ok()).await {
                 Ok(speaker) => Some(speaker),
                 Err(why) => return refuse(stream, &why).await,
             },
@@ -120,21 +122,21 @@ impl RaftTransportService {
                 counters.streams_accepted.increment();
                 let ended = peer.as_ref().map(|peer| peer.ended());
                 let accepted = Accepted { stream, cipher: connection.map(Cipher::new), speaker, peer, recovery_number };
-                self.door.bring(Arrival::Accepted(Box::new(accepted)));
+                self.arrivals.notify(Arrival::Accepted(Box::new(accepted)));
                 if let Some(ended) = ended
                     && ended.await.is_some()
                 {
-                    self.door.bring(Arrival::Ended);
+                    self.arrivals.notify(Arrival::Ended);
                 }
             }
             Err(error) => debug!(logger, "the handshake of a raft connection failed"; "why" => %error),
         }
     }
 
-    /// Checks that the node with this identity may send messages; the reason if not, which is logged as well.
-    async fn let_in(&self, hello: Hello, from: Option<SocketAddr>) -> Result<Speaker, String> {
+    /// Checks that the node that sent `hello` may send messages. Otherwise, logs and returns the reason.
+    async fn admit_node(&self, hello: Hello, from: Option<SocketAddr>) -> Result<Speaker, String> {
         let (store, process, address) = (StoreId(hello.store_id), hello.process_id, hello.address.clone());
-        let mut admitted = self.judge(hello).await;
+        let mut admitted = self.check_hello(hello).await;
         if admitted.is_ok() {
             let timeout = self.network.options.connect_timeout / 2;
             match self.network.speakers.wait_for(store, process, timeout).await {
@@ -152,13 +154,13 @@ impl RaftTransportService {
         Err(why)
     }
 
-    async fn judge(&self, hello: Hello) -> Result<(), String> {
+    async fn check_hello(&self, hello: Hello) -> Result<(), String> {
         let doorkeeper = self.network.doorkeeper();
         spawn_blocking(move || doorkeeper.admit(&hello)).await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Hands messages to the inbox; `from` is their sender, once one has come. They must be of the store that the
-    /// connection `speaks_for`, if that is known.
+    /// Validates the messages and delivers them to the inbox. If `speaks_for` is set, every message must come from that
+    /// store. `from` is set to the sender of the first message.
     pub(super) fn accept(
         &self,
         messages: impl IntoIterator<Item = RaftMessage>,
@@ -187,8 +189,8 @@ impl RaftTransportService {
         Ok(())
     }
 
-    /// Checks that the envelope is whole and for this store; returns its sender. The message inside is for the region
-    /// to check.
+    /// Checks that the envelope is complete and addressed to this store, and returns the sender's store. The region's
+    /// peer validates the Raft message inside.
     pub(super) fn check(&self, message: &RaftMessage) -> Result<StoreId, Status> {
         let counters = &self.network.counters;
         let (Some(from), Some(to)) = (&message.from_peer, &message.to_peer) else {
@@ -215,7 +217,7 @@ impl RaftTransportService {
                 warn!(self.network.logger, "rejected a raft message"; "from" => or_unknown(from),
                       "why" => status.message());
             }
-            // The connection was lost: the sender logs and counts that.
+            // The connection was lost. The sender logs and counts the failure.
             _ => debug!(self.network.logger, "a raft stream ended"; "from" => or_unknown(from),
                         "why" => whole_story(&status)),
         }
@@ -228,7 +230,7 @@ impl RaftTransport for RaftTransportService {
     async fn image(&self, request: Request<Streaming<SnapshotChunk>>) -> Result<Response<Done>, Status> {
         Peer::check_node(request.extensions())?;
         if let Some(hello) = heard(&request)? {
-            self.judge(hello).await.map_err(Status::failed_precondition)?;
+            self.check_hello(hello).await.map_err(Status::failed_precondition)?;
         }
         self.receive_snapshot(request.into_inner()).await
     }

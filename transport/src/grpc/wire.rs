@@ -1,18 +1,18 @@
-//! Protocol of the connection that carries raft messages, one for each direction. It arrives on the port that serves
-//! gRPC, where its first byte distinguishes it from HTTP and TLS; gRPC itself would take longer over a message than
-//! raft does.
+//! The wire protocol for Raft messages. Each direction between two stores has its own TCP connection. The connection
+//! uses the gRPC port, where its first byte distinguishes it from HTTP and TLS. gRPC is not used, because its overhead
+//! per message would exceed the cost of Raft itself.
 //!
 //! ```text
 //!   sender     PREFACE, length, Hello                length, BatchRaftMessage    length, BatchRaftMessage   …
-//!   receiver                           WELCOME                                            why it ends, as text
-//!                                   or REFUSAL, why, as text
+//!   receiver                           WELCOME                                            close reason, as text
+//!                                   or REFUSAL, reason as text
 //! ```
 //!
-//! Behind TLS the same passes through an encrypted stream, whose handshake names the protocol `nokv-raft`.
+//! With TLS, the same bytes are sent over the encrypted stream, and the handshake negotiates the protocol `nokv-raft`.
 //!
-//! Older nodes send no hello, and close each connection that begins with one: after a few of those a sender without a
-//! cluster id connects as they do, with `OLDER_PREFACE`. One closed connection proves nothing, since a node that stops
-//! closes its connections, too.
+//! Older nodes send no hello, and close any connection that starts with one. After several such closes, a sender
+//! without a cluster id falls back to `OLDER_PREFACE`. A single close is not enough, because a node also closes its
+//! connections when it stops.
 
 use std::io;
 use std::time::Duration;
@@ -34,55 +34,55 @@ use super::options::GrpcOptions;
 use super::queue::Batch;
 use crate::tls::{self, Protocol, Stream, Tls};
 
-/// First bytes of a connection; the first one distinguishes it from all others on this port, the last ones are the
-/// version.
+/// The first bytes of a connection. Byte 0 distinguishes this protocol from the others on the port, and the last two
+/// bytes are the version.
 pub(super) const PREFACE: [u8; 8] = *b"\0NoKV\0r2";
 /// First bytes of a connection from a node that sends no hello.
 const OLDER_PREFACE: [u8; 8] = *b"\0NoKV\0r1";
-/// Response of a receiver that accepts messages from now on.
+/// The handshake response that accepts the connection.
 const WELCOME: u8 = 6;
-/// Response of a receiver that rejects this node.
+/// The handshake response that rejects the connection.
 const REFUSAL: u8 = 21;
 /// Maximum size of a hello.
 const HELLO_BYTES_MAX: usize = 4096;
-/// Maximum size of the text by which a connection ends, and timeout of sending it.
-const LAST_WORDS_BYTES_MAX: usize = 1024;
-const LAST_WORDS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum size of the reason that is sent when a connection is closed, and the timeout for sending it.
+const CLOSE_REASON_BYTES_MAX: usize = 1024;
+const CLOSE_REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// The tag of `BatchRaftMessage.msgs`: field 1, length-delimited.
 const MESSAGE_TAG: u8 = 1 << 3 | 2;
 
-/// Reason why there is no connection.
+/// The reason why a connection attempt failed.
 #[derive(Debug)]
-pub(super) enum NotWelcome {
-    /// No response, or not one of a node.
+pub(super) enum DialError {
+    /// There was no response, or the response did not come from a NoKV node.
     Unreachable(io::Error),
-    /// The node there rejects this one; the reason.
+    /// The remote node rejected this node for the given reason.
     Refused(String),
-    /// The connection was closed instead of answered: the node there is older than hellos, or is about to stop.
+    /// The connection was closed without a response. The remote node does not support hellos, or is stopping.
     Closed,
 }
 
-impl From<io::Error> for NotWelcome {
+impl From<io::Error> for DialError {
     fn from(error: io::Error) -> Self {
-        NotWelcome::Unreachable(error)
+        DialError::Unreachable(error)
     }
 }
 
-/// Connects to `address` (`host:port`), and waits for the node's response. The caller bounds the time.
+/// Connects to `address` (`host:port`), sends `hello` and waits for the response. The caller must apply a timeout.
 pub(super) async fn dial(
     address: &str,
     hello: &Hello,
     options: &GrpcOptions,
     tls: Option<&Tls>,
-) -> Result<Stream, NotWelcome> {
+) -> Result<Stream, DialError> {
     let mut opening = BytesMut::from(PREFACE.as_slice());
     opening.put_u32(u32::try_from(hello.encoded_len()).expect("a hello is short"));
     hello.encode(&mut opening).expect("the buffer grows");
     dial_with(address, &opening, options, tls).await
 }
 
-/// As [`dial`], to a node that knows no hello, and no encryption either.
-pub(super) async fn dial_older(address: &str, options: &GrpcOptions) -> Result<Stream, NotWelcome> {
+/// Like [`dial`], but for an older node that supports neither hellos nor TLS.
+pub(super) async fn dial_older(address: &str, options: &GrpcOptions) -> Result<Stream, DialError> {
     dial_with(address, &OLDER_PREFACE, options, None).await
 }
 
@@ -91,7 +91,7 @@ async fn dial_with(
     opening: &[u8],
     options: &GrpcOptions,
     tls: Option<&Tls>,
-) -> Result<Stream, NotWelcome> {
+) -> Result<Stream, DialError> {
     let connect = || async {
         let stream = TcpStream::connect(address).await?;
         set_up(&stream, options)?;
@@ -102,9 +102,9 @@ async fn dial_with(
     stream.flush().await?;
     match stream.read_u8().await {
         Ok(WELCOME) => Ok(stream),
-        Ok(REFUSAL) => Err(NotWelcome::Refused(reason(stream).await)),
+        Ok(REFUSAL) => Err(DialError::Refused(reason(stream).await)),
         Ok(_) => Err(io::Error::other("the remote end is not a NoKV node of a compatible version").into()),
-        Err(error) if is_closed(&error) => Err(NotWelcome::Closed),
+        Err(error) if is_closed(&error) => Err(DialError::Closed),
         Err(error) => Err(error.into()),
     }
 }
@@ -113,8 +113,8 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
 }
 
-/// Reads the first bytes of an accepted connection, and its hello, unless the node is older than that.
-pub(super) async fn hear(stream: &mut Stream, options: &GrpcOptions) -> io::Result<Option<Hello>> {
+/// Reads the preface and the hello of an accepted connection. Returns `None` for an older node that sends no hello.
+pub(super) async fn read_hello(stream: &mut Stream, options: &GrpcOptions) -> io::Result<Option<Hello>> {
     set_up(stream.tcp(), options)?;
     let mut preface = [0; PREFACE.len()];
     stream.read_exact(&mut preface).await?;
@@ -133,16 +133,16 @@ pub(super) async fn hear(stream: &mut Stream, options: &GrpcOptions) -> io::Resu
     Hello::decode(hello.as_slice()).map(Some).map_err(io::Error::other)
 }
 
-/// Sends the response that accepts messages.
+/// Sends the handshake response that accepts the connection.
 pub(super) async fn welcome(stream: &mut Stream) -> io::Result<()> {
     stream.write_u8(WELCOME).await?;
     stream.flush().await
 }
 
-/// Sends a node the reason why it is rejected.
+/// Sends the handshake response that rejects the connection, followed by the reason.
 pub(super) async fn refuse(mut stream: Stream, why: &str) {
-    // The other end may be gone, and is free to say so.
-    let _ = timeout(LAST_WORDS_TIMEOUT, async {
+    // Errors are ignored, because the remote end may already have closed the connection.
+    let _ = timeout(CLOSE_REASON_TIMEOUT, async {
         stream.write_u8(REFUSAL).await?;
         stream.write_all(why.as_bytes()).await?;
         stream.shutdown().await?;
@@ -151,12 +151,12 @@ pub(super) async fn refuse(mut stream: Stream, why: &str) {
     .await;
 }
 
-/// Sets the socket's options: small messages leave at once, and the kernel probes the other end.
+/// Enables `TCP_NODELAY` and TCP keepalive on the socket.
 fn set_up(stream: &TcpStream, options: &GrpcOptions) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     let (interval, timeout) = (options.keepalive_interval, options.keepalive_timeout);
-    // The kernel counts in seconds.
+    // The kernel's keepalive interval has a resolution of one second.
     let interval = interval.max(Duration::from_secs(1));
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(interval).with_interval(interval))?;
     #[cfg(target_os = "linux")]
@@ -164,16 +164,16 @@ fn set_up(stream: &TcpStream, options: &GrpcOptions) -> io::Result<()> {
     Ok(())
 }
 
-/// Reason that follows a rejection.
+/// Reads the reason that follows a rejection.
 async fn reason(stream: Stream) -> String {
     let mut words = Vec::new();
-    // What has come by the time of an error is worth more than the error.
-    let _ = stream.take(LAST_WORDS_BYTES_MAX as u64).read_to_end(&mut words).await;
+    // Ignore a read error, because a partial reason is more useful than the error.
+    let _ = stream.take(CLOSE_REASON_BYTES_MAX as u64).read_to_end(&mut words).await;
     String::from_utf8_lossy(&words).into_owned()
 }
 
-/// Reason that the other end sent when it ended the connection.
-pub(super) async fn last_words(stream: &TcpStream, cipher: Option<&Mutex<Cipher>>) -> String {
+/// Waits until the remote end closes the connection, and returns the reason that it sent, or the I/O error.
+pub(super) async fn read_close_reason(stream: &TcpStream, cipher: Option<&Mutex<Cipher>>) -> String {
     let (mut words, mut buffer) = (BytesMut::new(), [0; 4 << 10]);
     loop {
         let read = match stream.readable().await {
@@ -192,26 +192,26 @@ pub(super) async fn last_words(stream: &TcpStream, cipher: Option<&Mutex<Cipher>
             Some(Ok(())) => {}
             Some(Err(error)) => return error.to_string(),
         }
-        words.truncate(LAST_WORDS_BYTES_MAX);
+        words.truncate(CLOSE_REASON_BYTES_MAX);
     }
 }
 
 fn take_in(cipher: &mut Cipher, received: &[u8], words: &mut BytesMut, stream: &TcpStream) -> io::Result<()> {
     cipher.receive(received, words)?;
-    // A change of keys is answered. If the socket is full, the next message takes it along.
+    // Respond to a TLS key update. If the socket is full, the response is sent with the next message.
     match cipher.send(&mut BytesMut::new(), &mut NonBlocking(stream)) {
         Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Sends the other end the reason why its connection ends, and closes it. Closed before all is read, it would be reset,
-/// and the text lost with it. To be called within a tokio runtime.
-pub(super) async fn say_goodbye(stream: std::net::TcpStream, cipher: Option<Cipher>, words: String) {
+/// Sends the reason for closing the connection, then closes it. The remaining input is drained first, because closing a
+/// socket with unread data resets the connection and loses the reason. Requires a tokio runtime.
+pub(super) async fn close_with_reason(stream: std::net::TcpStream, cipher: Option<Cipher>, words: String) {
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
-    let words = cipher.map_or_else(|| words.clone().into_bytes(), |mut cipher| cipher.last_words(&words));
-    // The other end may be gone, and is free to say so.
-    let _ = timeout(LAST_WORDS_TIMEOUT, async {
+    let words = cipher.map_or_else(|| words.clone().into_bytes(), |mut cipher| cipher.encrypt_close_reason(&words));
+    // Errors are ignored, because the remote end may already have closed the connection.
+    let _ = timeout(CLOSE_REASON_TIMEOUT, async {
         stream.write_all(&words).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
@@ -219,7 +219,7 @@ pub(super) async fn say_goodbye(stream: std::net::TcpStream, cipher: Option<Ciph
     .await;
 }
 
-/// Writes a batch behind what is in `frames`, each message encoded once, in place.
+/// Appends a batch to `frames` as one frame. Each message is encoded directly into the buffer.
 pub(super) fn encode(batch: &Batch, frames: &mut BytesMut) {
     frames.reserve(4 + batch.bytes);
     frames.put_u32(u32::try_from(batch.bytes).expect("options bound frames far below 4 GiB"));
@@ -229,7 +229,7 @@ pub(super) fn encode(batch: &Batch, frames: &mut BytesMut) {
     }
 }
 
-/// Splits received bytes into batches again.
+/// Decodes received bytes into batches.
 #[derive(Debug)]
 pub(super) struct Frames(LengthDelimitedCodec);
 
@@ -238,10 +238,10 @@ impl Frames {
         Frames(LengthDelimitedCodec::builder().max_frame_length(options.frame_bytes_max()).new_codec())
     }
 
-    /// The next batch, once all of it is in `arrived`.
+    /// Returns the next batch if `arrived` contains a complete frame.
     ///
     /// # Errors
-    /// It is too large, or no batch.
+    /// If the frame is too large or cannot be decoded.
     pub(super) fn next(&mut self, arrived: &mut BytesMut) -> Result<Option<BatchRaftMessage>, Status> {
         let frame = self.0.decode(arrived).map_err(|error| Status::out_of_range(error.to_string()))?;
         let batch = frame.map(|frame| BatchRaftMessage::decode(frame.freeze()));
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_what_the_generated_code_would_write_and_as_long_as_it_said() {
+    fn encoded_batch_matches_prost_and_the_computed_size() {
         let options = GrpcOptions::default();
         let queue = Queue::new(&options);
         let messages: Vec<_> = [0, 1, 100, 127, 128, 20_000]

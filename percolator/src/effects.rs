@@ -1,5 +1,5 @@
-//! The three changes of a lock, as effects on a batch: it is written, it becomes a commit record, or it gives way to a
-//! rollback mark. Every command that writes is made of these.
+//! The three operations on a lock: write it, replace it with a commit record, or replace it with a rollback record.
+//! Each operation appends to a write batch. The write commands are built from these operations.
 
 use bytes::Bytes;
 use nokv_engine::fail_point;
@@ -10,24 +10,24 @@ use crate::holders::OwnLock;
 use crate::versions::Versions;
 use crate::{Key, KeyError, KnownRecords, Lock, LockKind, Reply, Result, Timestamp, WriteKind, WriteRecord};
 
-/// The lock on `key`, if any; of shared locks, the oldest.
+/// Returns the lock on `key`, if any. If the lock is shared, returns the lock of the oldest holder.
 pub(crate) fn load_lock<V: ReadView>(view: &V, key: &Key) -> Result<Option<Lock>> {
     view.get(Cf::Lock, key.as_encoded())?.as_ref().map(Lock::decode).transpose()
 }
 
-/// Writes an exclusive lock in place of all others.
+/// Writes an exclusive lock, replacing any existing locks on `key`.
 pub(crate) fn put_lock(batch: &mut WriteBatch, key: &Key, lock: &Lock) {
     batch.put(Cf::Lock, key.as_encoded(), &lock.encode());
 }
 
-/// Refuses a commit timestamp that no transaction `start_ts` can have.
+/// Rejects a commit timestamp that is not greater than `start_ts`.
 pub(crate) fn check_commit_ts(start_ts: Timestamp, commit_ts: Timestamp) -> Reply<()> {
     if commit_ts <= start_ts { Err(KeyError::CommitTsNotAfterStart { start_ts, commit_ts }) } else { Ok(()) }
 }
 
-/// Refuses a commit timestamp below the lock's bound: a reader may have been promised that it commits later. A primary
-/// also commits above its `for_update_ts`, up to which its transaction has passed the commits of others. A pessimistic
-/// lock is no part of the commit, so its bound does not count.
+/// Rejects a commit timestamp below the lock's `min_commit_ts`, because a reader may rely on that bound. On the
+/// primary, the commit timestamp must also exceed `for_update_ts`, because the transaction has seen other commits up to
+/// that timestamp. Pessimistic locks are exempt, because they produce no commit record.
 pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) -> Result<Reply<()>> {
     let is_too_low = commit_ts < lock.min_commit_ts || commit_ts <= lock.for_update_ts && lock.is_on_primary(key);
     if !is_too_low || lock.kind == LockKind::Pessimistic {
@@ -36,7 +36,7 @@ pub(crate) fn check_min_commit_ts(key: &Key, lock: &Lock, commit_ts: Timestamp) 
     Ok(Err(expired(key, lock, commit_ts, lock.min_commit_ts)?))
 }
 
-/// The refusal of `commit_ts` for a lock that commits at `bound` or later.
+/// Builds the error that rejects `commit_ts` for a lock that must commit at `bound` or later.
 fn expired(key: &Key, lock: &Lock, commit_ts: Timestamp, bound: Timestamp) -> Result<KeyError> {
     Ok(KeyError::CommitTsExpired {
         start_ts: lock.start_ts,
@@ -46,8 +46,9 @@ fn expired(key: &Key, lock: &Lock, commit_ts: Timestamp, bound: Timestamp) -> Re
     })
 }
 
-/// Turns a lock into the record of its commit at `commit_ts`. Writes nothing if another commit has that place, or would
-/// hide its change. A pessimistic transaction passes commits above its start, so its program can choose such a place.
+/// Replaces a lock with a commit record at `commit_ts`. Replies [`KeyError::CommitTsExpired`] and writes nothing if
+/// another commit has the same timestamp, or if a newer commit would hide this change. A pessimistic transaction can
+/// lock a key that was committed after its `start_ts`, so its client can request such a timestamp.
 pub(crate) fn commit_lock<V: ReadView>(
     batch: &mut WriteBatch,
     view: &V,
@@ -61,8 +62,8 @@ pub(crate) fn commit_lock<V: ReadView>(
         LockKind::Put => WriteKind::Put,
         LockKind::Delete => WriteKind::Delete,
         LockKind::Lock => WriteKind::Lock,
-        // It was never prewritten, and may have been granted after another transaction committed this key at the same
-        // timestamp. It leaves no record.
+        // A pessimistic lock leaves no commit record. It was never prewritten, and it may have been acquired after
+        // another transaction committed this key at the same timestamp.
         LockKind::Pessimistic => {
             own.remove(batch, key);
             return Ok(Ok(()));
@@ -90,7 +91,7 @@ pub(crate) fn commit_lock<V: ReadView>(
     if may_be_taken && let Some(there) = view.get(Cf::Write, &versioned)? {
         if WriteRecord::decode(&there)?.kind != WriteKind::Rollback {
             if own.others.are_shared() {
-                // Another holder has chosen the same timestamp. Its record keeps older writers out as well.
+                // Another holder committed at the same timestamp. Its record already makes older writers conflict.
                 own.remove(batch, key);
                 return Ok(Ok(()));
             }
@@ -103,7 +104,7 @@ pub(crate) fn commit_lock<V: ReadView>(
     Ok(Ok(()))
 }
 
-/// Removes a lock with its value and leaves its transaction's rollback mark.
+/// Removes a lock and its value, and writes the transaction's rollback record.
 pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key: &Key, own: &OwnLock) -> Result<()> {
     let lock = &own.lock;
     if lock.has_large_value() {
@@ -113,11 +114,10 @@ pub(crate) fn roll_back_lock<V: ReadView>(batch: &mut WriteBatch, view: &V, key:
     put_rollback_mark(batch, view, key, lock.start_ts)
 }
 
-/// Leaves the rollback mark of the transaction `start_ts`, which forbids its prewrite for ever.
+/// Writes the rollback record of the transaction `start_ts`, which rejects any later prewrite of that transaction.
 ///
-/// If another transaction's commit occupies the place (its commit timestamp is this start timestamp), that record stays
-/// and carries the mark. All marks are kept: none is ever collapsed into a newer one, as systems that protect only some
-/// of their marks do, so none needs protection.
+/// If another transaction committed at exactly `start_ts`, its commit record is kept and gets the overlapped-rollback
+/// flag. Unlike in TiKV, rollback records are never collapsed, so there are no protected rollbacks.
 pub(crate) fn put_rollback_mark<V: ReadView>(
     batch: &mut WriteBatch,
     view: &V,
@@ -141,13 +141,13 @@ pub(crate) fn put_rollback_mark<V: ReadView>(
     Ok(())
 }
 
-/// The user key, for a reply.
+/// Decodes `key` to the user key, for use in a reply.
 pub(crate) fn user_key(key: &Key) -> Result<Bytes> {
     Ok(key.decode()?.into())
 }
 
-/// The keys in order, each once: a command that names a key twice means it once.
-pub(crate) fn each_once(keys: &[Key]) -> Vec<&Key> {
+/// Returns the keys sorted and without duplicates, so that a command processes each key once.
+pub(crate) fn sorted_distinct(keys: &[Key]) -> Vec<&Key> {
     let mut keys: Vec<&Key> = keys.iter().collect();
     keys.sort_unstable();
     keys.dedup();

@@ -1,24 +1,26 @@
-//! Failures of a command: it has no reply. Refusals that *are* a reply (locked, conflict, …) are a
-//! [`KeyError`](crate::KeyError) inside it.
+//! Failures that prevent a command from producing a reply. Expected rejections, such as a lock or a write conflict, are
+//! part of the reply instead; see [`KeyError`](crate::KeyError).
 
-/// The crate's result.
+/// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A failure of this machine or its data; no reply to the client follows from it but "internal".
+/// A failure of this node or of its data. The client receives only an internal error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The engine failed. Do what [`nokv_engine::Error`] says: stop the peer or the node loudly.
+    /// The engine failed. The caller must stop the peer or the node and report the error; see [`nokv_engine::Error`].
     #[error(transparent)]
     Engine(#[from] nokv_engine::Error),
-    /// A record does not decode: stop, and keep the directory, since there may be no other replica. Or a value that a
-    /// record names is missing, which all replicas may share: fail the request. Never skip the record.
+    /// The stored data is corrupt. The caller must never skip the record.
+    ///
+    /// If a record cannot be decoded, stop the node and keep its directory, which may hold the only replica. If a
+    /// record refers to a missing value, fail only the request, because all replicas may lack the value.
     #[error("mvcc: corrupt {what}; {}", advice(.what))]
     Corrupt {
-        /// The record, and its fault.
+        /// Describes what is corrupt.
         what: &'static str,
     },
-    /// A record of a format or with a field that this version does not know: written by a newer one. Run that one;
-    /// reading on would lose what the field says.
+    /// A newer release wrote a record with an unknown format or field. Run that release: ignoring the field would lose
+    /// information.
     #[error("mvcc: unknown {what} {tag:#04x}, written by a newer version; run that version or a later one")]
     UnknownFormat {
         /// Kind of tag.

@@ -1,5 +1,5 @@
-//! Encoding of the records' fields: fixed integers, variable-length integers, and optional tagged fields behind the
-//! fixed ones. A tag that this version does not know is an error, never skipped: its meaning may matter.
+//! The field encoding of lock and write records: fixed-size integers and varints, followed by optional tagged fields.
+//! An unknown tag is an error and is never skipped, because the field may change the meaning of the record.
 
 use crate::{Error, Result, Timestamp};
 
@@ -20,7 +20,7 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends `chunk` behind its length.
+/// Appends the length of `chunk`, then `chunk`.
 pub(crate) fn put_chunk(out: &mut Vec<u8>, chunk: &[u8]) {
     put_varint(out, chunk.len() as u64);
     out.extend_from_slice(chunk);
@@ -41,7 +41,7 @@ pub(crate) struct FieldReader<'a> {
 }
 
 impl<'a> FieldReader<'a> {
-    /// A reader of `record`; `what` names it in errors.
+    /// Creates a reader of `record`. `what` names the record in errors.
     pub(crate) fn new(record: &'a [u8], what: &'static str) -> Self {
         Self { rest: record, what, last_tag: 0 }
     }
@@ -56,7 +56,7 @@ impl<'a> FieldReader<'a> {
         Ok(*byte)
     }
 
-    /// The record's kind from its first byte.
+    /// Reads the first byte, checks the format version, and returns the record's kind.
     pub(crate) fn head(&mut self) -> Result<u8> {
         let head = self.u8()?;
         if head & 0xf0 != FORMAT_1 {
@@ -76,7 +76,7 @@ impl<'a> FieldReader<'a> {
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.u8()?;
             let group = u64::from(byte & 0x7f);
-            // The tenth group has room for one bit; and an integer has one encoding only, the shortest.
+            // The tenth group can hold only one bit. Only the shortest encoding of an integer is valid.
             if (shift == 63 && group > 1) || (byte == 0 && shift > 0) {
                 return Err(self.corrupt());
             }
@@ -95,7 +95,7 @@ impl<'a> FieldReader<'a> {
         Ok(chunk)
     }
 
-    /// The next optional field's tag and content, or `None` at the record's end. Tags ascend.
+    /// Reads the tag and content of the next optional field, or `None` at the end. Tags must be in ascending order.
     pub(crate) fn field(&mut self) -> Result<Option<(u8, FieldReader<'a>)>> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -108,17 +108,17 @@ impl<'a> FieldReader<'a> {
         Ok(Some((tag, FieldReader::new(self.chunk()?, self.what))))
     }
 
-    /// True if nothing is left.
+    /// True if all bytes have been read.
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// All that is left.
+    /// Returns the unread bytes.
     pub(crate) fn remaining(self) -> &'a [u8] {
         self.rest
     }
 
-    /// Fails if anything is left.
+    /// Fails if there are unread bytes.
     pub(crate) fn end(self) -> Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(self.corrupt()) }
     }
@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn varints_survive(value: u64, shift in 0u32..64) {
+        fn varints_round_trip(value: u64, shift in 0u32..64) {
             let mut out = Vec::new();
             put_varint(&mut out, value >> shift);
             let mut reader = FieldReader::new(&out, "test");
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_varints_are_refused() {
+    fn invalid_varints_are_rejected() {
         for bad in
             [&[][..], &[0x80], &[0x80, 0x00], &[0xff; 10], &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2]]
         {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_ascend_and_are_whole() {
+    fn unordered_or_truncated_fields_are_rejected() {
         let mut out = Vec::new();
         put_field(&mut out, 2, b"b");
         put_field(&mut out, 1, b"a");

@@ -1,5 +1,6 @@
-//! The locks on one key: a single exclusive lock, or the shared locks of several transactions.
-//! They have one record, that of the oldest holder with the others as a field, so a reader decodes only one lock.
+//! The locks on one key: either one exclusive lock, or the shared locks of several transactions. Shared locks are
+//! stored in one record: the oldest holder's lock, with the other locks in a field. A reader therefore decodes only one
+//! lock.
 
 use bytes::Bytes;
 use nokv_engine::failpoint::{self, RELEASE_ALL_HOLDERS};
@@ -9,24 +10,25 @@ use crate::field_codec::{put_chunk, put_field};
 use crate::lock::{TAG_CLOSED, TAG_COPIED_TS, TAG_SHARED, WHAT};
 use crate::{Error, Key, Lock, LockInfo, Result, Timestamp};
 
-/// Transactions that may share a key. Each change rewrites the whole record.
+/// The maximum number of transactions that can share a key. Each change rewrites the whole record.
 const HOLDERS_MAX: usize = 1_024;
-/// Limit of the key and the primary of all holders together, which a list of locks repeats for each.
+/// The maximum total size of the key and the primary key over all holders. A list of locks repeats both per holder.
 const KEY_BYTES_MAX: usize = 256 << 10;
-/// Holders that a refusal names. The next ones are named once these have ended.
-const NAMED_MAX: usize = 16;
+/// The maximum number of holders that a rejection reports. The remaining holders are reported after these finish.
+const REPORTED_HOLDERS_MAX: usize = 16;
 
 /// The locks on one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holders {
-    /// In the order of their start timestamps.
+    /// Sorted by start timestamp.
     locks: Vec<Lock>,
     sharing: Sharing,
-    /// Of an exclusive lock. It is no field of [`Lock`], which released programs build.
+    /// Set only for an exclusive lock. It is not a field of [`Lock`], because adding one would break programs that
+    /// construct that struct.
     copied_ts: Timestamp,
 }
 
-/// The record of an exclusive lock that copies of its key may lack up to `copied_ts`.
+/// Encodes an exclusive lock together with its `copied_ts` (see [`Holders::copied_ts`]).
 pub(crate) fn exclusive_record(lock: &Lock, copied_ts: Timestamp) -> Vec<u8> {
     let mut out = lock.encode();
     if !copied_ts.is_zero() {
@@ -40,14 +42,15 @@ enum Sharing {
     /// There is at most one lock.
     #[default]
     Exclusive,
-    /// Further transactions may join.
+    /// The lock is shared, and more transactions may join.
     Open,
-    /// A transaction has waited for an exclusive lock: nobody joins until the last holder has ended.
+    /// The lock is shared, but a transaction has waited for an exclusive lock. No transaction may join until all
+    /// holders have finished.
     Closed,
 }
 
 impl Holders {
-    /// Reads a record of `Cf::Lock`.
+    /// Decodes a record of `Cf::Lock`.
     ///
     /// # Errors
     /// As [`Lock::decode`].
@@ -74,7 +77,7 @@ impl Holders {
         if locks.is_sorted_by(follows) { Ok(Self { locks, sharing, copied_ts }) } else { Err(corrupt()) }
     }
 
-    /// The record's bytes; `None` without a lock.
+    /// Encodes the record, or returns `None` if there is no lock.
     pub fn encode(&self) -> Option<Vec<u8>> {
         let (oldest, younger) = self.locks.split_first()?;
         if !self.are_shared() {
@@ -105,12 +108,13 @@ impl Holders {
         }
     }
 
-    /// The locks, the oldest transaction's first.
+    /// The locks, sorted by start timestamp.
     pub fn locks(&self) -> &[Lock] {
         &self.locks
     }
 
-    /// Copies of the key may lack its exclusive lock up to here; zero = not above the lock's start.
+    /// The timestamp up to which a backup or change feed may have copied the key without seeing its exclusive lock.
+    /// Zero if that timestamp is not above the lock's `start_ts`.
     #[doc(hidden)]
     pub fn copied_ts(&self) -> Timestamp {
         self.copied_ts
@@ -121,12 +125,17 @@ impl Holders {
         self.sharing != Sharing::Exclusive
     }
 
-    /// The locks on `key` to report to the transaction `start_ts` when they stop it: the oldest of the others.
+    /// The locks to report to the blocked transaction `start_ts`: the oldest locks of other transactions on `key`.
     ///
     /// # Errors
     /// As [`Lock::info`].
     pub fn in_the_way(&self, key: &Key, start_ts: Timestamp) -> Result<Vec<LockInfo>> {
-        self.locks.iter().filter(|lock| lock.start_ts != start_ts).take(NAMED_MAX).map(|lock| lock.info(key)).collect()
+        self.locks
+            .iter()
+            .filter(|lock| lock.start_ts != start_ts)
+            .take(REPORTED_HOLDERS_MAX)
+            .map(|lock| lock.info(key))
+            .collect()
     }
 
     /// Removes the lock of the transaction `start_ts` and returns it.
@@ -135,7 +144,7 @@ impl Holders {
         Some(self.locks.remove(at))
     }
 
-    /// Closes shared locks to new holders. False if that changes nothing.
+    /// Closes a shared lock to new holders. Returns false if the lock is exclusive or already closed.
     pub(crate) fn close(&mut self) -> bool {
         self.are_shared() && std::mem::replace(&mut self.sharing, Sharing::Closed) == Sharing::Open
     }
@@ -147,7 +156,7 @@ impl Holders {
         self.sharing == Sharing::Open && self.locks.len() < HOLDERS_MAX && key_bytes <= KEY_BYTES_MAX
     }
 
-    /// Writes these shared locks together with `lock`, whose transaction is not among them.
+    /// Adds `lock` to the holders and writes the shared record. The lock's transaction must not be a holder already.
     pub(crate) fn write_with(mut self, batch: &mut WriteBatch, key: &Key, lock: Lock) {
         if !self.are_shared() {
             self.sharing = Sharing::Open;
@@ -157,7 +166,7 @@ impl Holders {
     }
 }
 
-/// One transaction's lock on a key, and those that share the key with it.
+/// One transaction's lock on a key, and the locks of the other transactions that share the key.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnLock {
     pub(crate) lock: Lock,
@@ -171,7 +180,7 @@ impl OwnLock {
         Ok(others.take(start_ts).map(|lock| Self { lock, others }))
     }
 
-    /// Writes the lock again, after a change.
+    /// Writes the modified lock back.
     pub(crate) fn rewrite(self, batch: &mut WriteBatch, key: &Key) {
         if self.others.are_shared() {
             self.others.write_with(batch, key, self.lock);
@@ -180,7 +189,7 @@ impl OwnLock {
         }
     }
 
-    /// Removes the lock. Those of the others stay.
+    /// Removes this transaction's lock and keeps the locks of the other holders.
     pub(crate) fn remove(&self, batch: &mut WriteBatch, key: &Key) {
         if failpoint::is_on(RELEASE_ALL_HOLDERS) {
             return batch.delete(Cf::Lock, key.as_encoded());
@@ -214,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_stays() {
+    fn encoding_is_stable() {
         let locks = vec![lock(LockKind::Lock, 1), lock(LockKind::Pessimistic, 2)];
         let mut holders = Holders { locks, sharing: Sharing::Open, ..Holders::default() };
         assert!(holders.close() && !holders.close());
@@ -228,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn holders_change_no_value_and_are_ordered_and_not_nested() {
+    fn invalid_shared_lock_records_are_rejected() {
         let is_corrupt = |younger: &[u8]| {
             let (mut record, mut content) = (lock(LockKind::Lock, 1).encode(), Vec::new());
             put_chunk(&mut content, younger);
@@ -245,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn holders_and_refusals_are_limited() {
+    fn holders_and_reported_locks_are_limited() {
         let (key, long) = (Key::encode(b"k"), Key::encode(&vec![b'k'; 64 << 10]));
         assert_eq!([1_023, 1_024].map(|count| shared(count).admit(&key, b"p")), [true, false]);
         assert_eq!([2, 3].map(|count| shared(count).admit(&long, b"p")), [true, false]);

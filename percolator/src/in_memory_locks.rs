@@ -1,19 +1,20 @@
-//! The in-memory locks, by which a transaction chooses its own commit timestamp, in one phase or by async commit: the
-//! largest timestamp at which this store has read, and the locks that are decided but not yet readable as records.
+//! In-memory locks, which let the store choose a commit timestamp for one-phase commit and async commit. Like TiKV's
+//! concurrency manager, this module tracks `max_ts`, the largest timestamp of any read on this store, and the locks of
+//! prewrites that are still in flight.
 //!
 //! ```text
-//!   reader at V:   max_ts := max(max_ts, V) ──▶ an in-memory lock that may commit up to V? wait ──▶ view ──▶ read
-//!   prewrite:      view ──▶ lock: bound := max(max_ts, start_ts, asked) + 1 ──▶ decide ──▶ replicate ──▶ unlock
+//!   read at V:  max_ts := max(max_ts, V) ─▶ wait for in-memory locks with min_commit_ts ≤ V ─▶ take view ─▶ read
+//!   prewrite:   take view ─▶ lock in memory, choose min_commit_ts > max_ts ─▶ check ─▶ replicate ─▶ unlock
 //! ```
 //!
-//! A reader that came before the lock has raised `max_ts`, so the bound lies above its version; one that comes later
-//! sees the lock, until the effects of the prewrite are in every view. So no transaction commits at or below a
-//! timestamp at which its keys were read without it. (TiKV keeps the same two things in its concurrency manager.)
+//! A reader that arrives before the lock has already raised `max_ts`, so `min_commit_ts` is above its read timestamp. A
+//! reader that arrives later sees the lock, which is held until the prewrite is visible in every new view. So no
+//! transaction commits at or below the timestamp of a read that missed its writes.
 //!
-//! A reader of the newest version waits for every lock, also for one that is only announced and has no bound yet.
+//! A read at [`Timestamp::MAX`] waits for every lock on its keys, including a lock that has no `min_commit_ts` yet.
 //!
-//! Memory of one store only: a new leader of a range must first raise `max_ts` above all timestamps at which its
-//! earlier leaders may have read, by a fresh timestamp of the oracle.
+//! This state is local to one store. A new leader must first raise `max_ts` to a fresh timestamp from the oracle, which
+//! covers all reads that earlier leaders may have served.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -40,13 +41,13 @@ pub struct InMemoryLocks {
 #[derive(Debug, Default)]
 struct Shared {
     max_ts: AtomicU64,
-    /// Number of in-memory locks; counted before `max_ts` is read, so that a reader that sees none has raised `max_ts`
-    /// early enough.
+    /// The number of in-memory locks. A prewrite increments it before reading `max_ts`, so a reader that sees zero has
+    /// raised `max_ts` in time for that prewrite.
     lock_count: AtomicUsize,
     locks: Mutex<Locks>,
 }
 
-/// By encoded key. A key has several while its writes are pipelined; none is kept with an empty list.
+/// The locks by encoded key. A key has several locks while its writes are pipelined. No list is empty.
 type Locks = BTreeMap<Bytes, Vec<InMemoryLock>>;
 
 #[derive(Debug)]
@@ -56,27 +57,28 @@ struct InMemoryLock {
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-/// Common part of all locks of one prewrite.
+/// The fields shared by all in-memory locks of one prewrite.
 #[derive(Debug)]
 struct Owner {
     primary: Bytes,
     start_ts: Timestamp,
     ttl_ms: u64,
     txn_size: u64,
-    /// [`Timestamp::MAX`] until it is chosen. Read and written under the mutex of the locks.
+    /// [`Timestamp::MAX`] until the value is chosen. Accessed only under the `Shared::locks` mutex.
     min_commit_ts: AtomicU64,
 }
 
-/// An in-memory lock in a reader's way.
+/// An in-memory lock that blocks a read.
 #[derive(Debug)]
 pub struct Blocked {
-    /// The lock, for a reader that cannot wait.
+    /// The lock to report if the reader cannot wait.
     pub lock: LockInfo,
-    /// Resolves (or is cancelled, which means the same) once the lock is released: a view taken then shows the outcome.
+    /// Completes when the lock is released, possibly with a cancellation error. A view taken afterwards shows the
+    /// result of the prewrite.
     pub gone: oneshot::Receiver<()>,
 }
 
-/// Holds the in-memory locks of one prewrite until it is dropped: not before the effects are applied, or refused.
+/// Holds the in-memory locks of one prewrite. Keep the guard until the prewrite has been applied or rejected.
 #[must_use = "dropping it releases the locks"]
 pub struct InMemoryLockGuard {
     shared: Arc<Shared>,
@@ -85,29 +87,29 @@ pub struct InMemoryLockGuard {
 }
 
 impl InMemoryLocks {
-    /// The largest timestamp at which anything was read here.
+    /// The largest timestamp of any read on this store.
     pub fn max_ts(&self) -> Timestamp {
         Timestamp(self.shared.max_ts.load(Ordering::SeqCst))
     }
 
-    /// Records a read, or a possible one, at `version`. [`Timestamp::MAX`] stands for "now", at no particular
-    /// timestamp, and is not counted.
+    /// Raises `max_ts` for an actual or possible read at `version`. [`Timestamp::MAX`] is ignored, because it requests
+    /// the newest version rather than a snapshot.
     pub fn raise(&self, version: Timestamp) {
         if version == Timestamp::MAX || failpoint::is_on(READS_KEEP_MAX_TS) {
             return;
         }
-        // Most reads find it raised already, and need not take the cache line from the others.
+        // `max_ts` is usually high enough already. Loading it first avoids contention on its cache line.
         if self.shared.max_ts.load(Ordering::SeqCst) < version.0 {
             self.shared.max_ts.fetch_max(version.0, Ordering::SeqCst);
         }
     }
 
-    /// Locks that a read of `keys` (encoded) has to wait for before it takes its view.
+    /// Raises `max_ts`, and returns the locks that a read of the encoded `keys` must wait for before it takes its view.
     ///
     /// # Errors
     /// See [`crate::Error`].
     pub fn before_get<'k>(&self, read: &ReadPoint, keys: impl IntoIterator<Item = &'k [u8]>) -> Result<Vec<Blocked>> {
-        let Some(mut locks) = self.locks_to_heed(read) else { return Ok(Vec::new()) };
+        let Some(mut locks) = self.locks_to_check(read) else { return Ok(Vec::new()) };
         let mut blocked = Vec::new();
         for key in keys {
             for lock in locks.get_mut(key).into_iter().flatten().filter(|lock| lock.blocks(read)) {
@@ -117,12 +119,12 @@ impl InMemoryLocks {
         Ok(blocked)
     }
 
-    /// As [`InMemoryLocks::before_get`], for all keys of a range.
+    /// Like [`InMemoryLocks::before_get`], but for all keys in a range.
     ///
     /// # Errors
     /// See [`crate::Error`].
     pub fn before_scan(&self, read: &ReadPoint, range: KeyRange<'_>) -> Result<Vec<Blocked>> {
-        let Some(mut locks) = self.locks_to_heed(read) else { return Ok(Vec::new()) };
+        let Some(mut locks) = self.locks_to_check(read) else { return Ok(Vec::new()) };
         let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end) };
         if !range.end.is_empty() && range.start >= range.end {
             return Ok(Vec::new());
@@ -132,7 +134,7 @@ impl InMemoryLocks {
         within.filter(|(_, lock)| lock.blocks(read)).map(|(key, lock)| lock.wait(key)).collect()
     }
 
-    fn locks_to_heed(&self, read: &ReadPoint) -> Option<parking_lot::MutexGuard<'_, Locks>> {
+    fn locks_to_check(&self, read: &ReadPoint) -> Option<parking_lot::MutexGuard<'_, Locks>> {
         self.raise(read.version);
         let passes = read.isolation == Isolation::ReadCommitted
             || read.version == Timestamp::MAX && failpoint::is_on(NEWEST_PASSES_IN_MEMORY_LOCKS);
@@ -142,8 +144,9 @@ impl InMemoryLocks {
         Some(self.shared.locks.lock())
     }
 
-    /// Locks the keys of `prewrite`, whose latches are held, in memory and chooses its bound: the transaction commits
-    /// there or later. `None` if that would be above `max_commit_ts` (zero: no limit): then it cannot choose itself.
+    /// Locks the keys of `prewrite` in memory and chooses its `min_commit_ts`. The caller must hold the latches.
+    /// Returns `None` if `min_commit_ts` would exceed `max_commit_ts` (zero means no limit). The transaction must then
+    /// use two-phase commit.
     pub fn lock_in_memory(
         &self,
         prewrite: &Prewrite,
@@ -153,8 +156,8 @@ impl InMemoryLocks {
         Some((guard.choose(prewrite, max_commit_ts)?, guard))
     }
 
-    /// The first half of [`InMemoryLocks::lock_in_memory`], which needs no latches. Until
-    /// [`InMemoryLockGuard::choose`], the locks stop only readers of the newest version.
+    /// The first step of [`InMemoryLocks::lock_in_memory`]: inserts the locks. It needs no latches. Until
+    /// [`InMemoryLockGuard::choose`] is called, the locks block only reads at [`Timestamp::MAX`].
     #[doc(hidden)]
     pub fn announce(&self, prewrite: &Prewrite) -> InMemoryLockGuard {
         let shared = self.shared.clone();
@@ -172,7 +175,7 @@ impl InMemoryLocks {
             let key = key.clone().into_encoded();
             let lock = InMemoryLock { kind, prewrite: owner.clone(), waiting: Vec::new() };
             let of_key = locks.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
-            // Of several mutations of one key the last counts.
+            // If the prewrite writes a key more than once, the last write wins.
             if of_key.pop_if(|last| Arc::ptr_eq(&last.prewrite, &owner)).is_none() {
                 keys.push(key);
             }
@@ -185,10 +188,11 @@ impl InMemoryLocks {
 }
 
 impl InMemoryLockGuard {
-    /// The second half of [`InMemoryLocks::lock_in_memory`]: chooses the bound of the announced `prewrite`.
+    /// The second step of [`InMemoryLocks::lock_in_memory`]: chooses the `min_commit_ts` of the announced `prewrite`.
     #[doc(hidden)]
     pub fn choose(&self, prewrite: &Prewrite, max_commit_ts: Timestamp) -> Option<Timestamp> {
-        // A reader raises `max_ts` and then takes this mutex: either it is counted here, or it sees the bound.
+        // A reader raises `max_ts` and then takes this mutex. So either `max_ts` includes that read, or the reader sees
+        // the chosen `min_commit_ts`.
         let _locks = self.shared.locks.lock();
         let max_ts = Timestamp(self.shared.max_ts.load(Ordering::SeqCst));
         let bound = max_ts.max(prewrite.start_ts).max(prewrite.for_update_ts).next().max(prewrite.min_commit_ts);
@@ -200,7 +204,7 @@ impl InMemoryLockGuard {
     }
 }
 
-/// Kind of lock that readers see for a mutation.
+/// The kind of in-memory lock for a mutation, or `None` if the mutation does not affect readers.
 fn kind_of(op: &MutationOp) -> Option<LockKind> {
     match op {
         MutationOp::Put(_) | MutationOp::Insert(_) => Some(LockKind::Put),
@@ -210,7 +214,7 @@ fn kind_of(op: &MutationOp) -> Option<LockKind> {
 }
 
 impl InMemoryLock {
-    /// True if it may become visible at the read's version or below.
+    /// True if the lock's transaction may commit at or below the read timestamp.
     fn blocks(&self, read: &ReadPoint) -> bool {
         self.prewrite.min_commit_ts.load(Ordering::Relaxed) <= read.version.0
             && !read.bypass_locks.contains(&self.prewrite.start_ts)
@@ -250,7 +254,7 @@ impl Drop for InMemoryLockGuard {
         }
         self.shared.lock_count.fetch_sub(count, Ordering::SeqCst);
         drop(locks);
-        // Dropping the senders wakes who waits, outside of the mutex.
+        // Dropping the senders wakes the waiting readers, so do it after releasing the mutex.
         drop(waiting);
     }
 }
@@ -295,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_lies_above_every_read_the_start_and_what_was_asked() {
+    fn min_commit_ts_respects_max_ts_start_ts_and_the_request() {
         let in_memory_locks = InMemoryLocks::default();
         let bound = |prewrite: &Prewrite, max| {
             in_memory_locks.lock_in_memory(prewrite, Timestamp(max)).map(|(bound, _)| bound.0)
@@ -335,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_wait_for_what_may_commit_up_to_their_version_and_for_nothing_else() {
+    fn readers_wait_only_for_locks_that_may_commit_at_or_below_the_read() {
         let in_memory_locks = InMemoryLocks::default();
         let mut two = prewrite(&["a", "b", "b", "c"], 5);
         two.mutations[3].op = MutationOp::Lock;

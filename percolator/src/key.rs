@@ -1,9 +1,9 @@
-//! Keys in the engine's form: user keys in an encoding whose byte order is theirs and in which no key is another's
-//! prefix, so that a timestamp can be appended and regions can be byte ranges.
+//! The key encoding used in the engine. It preserves the order of user keys, and no encoded key is a prefix of another.
+//! A timestamp can therefore be appended, and regions can be byte ranges.
 //!
 //! ```text
-//! user key   "nokv-rust"                      groups of eight, zero-filled; after each a marker:
-//! encoded    n o k v - r u s FF  t 0 0 0 0 0 0 0 F8        FF a full group, FF − n with n bytes of filling
+//! user key   "nokv-rust"                      zero-padded groups of 8 bytes, each followed by a marker:
+//! encoded    n o k v - r u s FF  t 0 0 0 0 0 0 0 F8        FF for a full group, FF − n for n bytes of padding
 //! versioned  … encoded … | ! timestamp, big-endian          so newer versions sort first
 //! ```
 
@@ -17,7 +17,7 @@ use crate::{Error, Result, Timestamp};
 const GROUP_BYTES: usize = 8;
 const MARKER_FULL: u8 = 0xff;
 
-/// A user key in its memcomparable encoding, without a timestamp. Region bounds live in the same space.
+/// A user key in memcomparable encoding, without a timestamp. Region boundaries use the same key space.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Bytes);
 
@@ -25,11 +25,11 @@ impl Key {
     /// Bytes that a timestamp adds to a key.
     pub const TIMESTAMP_BYTES: usize = 8;
 
-    /// The longest user key that may be written. A key is repeated in locks, records and errors, and stays small enough
-    /// for many to share a log entry.
+    /// The maximum length of a user key in a write. Keys are repeated in locks, records and errors, and many keys must
+    /// fit in one Raft log entry.
     pub const USER_KEY_BYTES_MAX: usize = 64 << 10;
 
-    /// Encodes a user key (any bytes, also none).
+    /// Encodes a user key, which may contain any bytes and may be empty.
     pub fn encode(user_key: &[u8]) -> Self {
         let mut encoded = Vec::with_capacity((user_key.len() / GROUP_BYTES + 1) * (GROUP_BYTES + 1));
         let (groups, tail) = user_key.as_chunks::<GROUP_BYTES>();
@@ -38,14 +38,14 @@ impl Key {
             encoded.push(MARKER_FULL);
         }
         encoded.extend_from_slice(tail);
-        let filling = GROUP_BYTES - tail.len();
-        encoded.resize(encoded.len() + filling, 0);
-        encoded.push(MARKER_FULL - filling as u8);
+        let padding = GROUP_BYTES - tail.len();
+        encoded.resize(encoded.len() + padding, 0);
+        encoded.push(MARKER_FULL - padding as u8);
         Self(encoded.into())
     }
 
-    /// Takes over bytes that are encoded already (a region bound, a key found in the engine). Not checked here:
-    /// [`Self::decode`] does that.
+    /// Wraps bytes that are already encoded, such as a region boundary or a key from the engine. The bytes are not
+    /// validated until [`Self::decode`].
     pub fn from_encoded(encoded: impl Into<Bytes>) -> Self {
         Self(encoded.into())
     }
@@ -60,7 +60,7 @@ impl Key {
         self.0
     }
 
-    /// The user key.
+    /// Decodes the user key.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the bytes are not the encoding of any key.
@@ -68,27 +68,27 @@ impl Key {
         Self::decode_encoded(&self.0)
     }
 
-    /// The user key behind encoded bytes; as [`Self::decode`] for bytes that are only borrowed.
+    /// Like [`Self::decode`], but for borrowed bytes.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the bytes are not the encoding of any key.
     pub fn decode_encoded(encoded: &[u8]) -> Result<Vec<u8>> {
-        let filling = encoded.last().map_or(0, |marker| usize::from(MARKER_FULL - marker));
-        // Of just this size: so it becomes `Bytes` without another allocation.
-        let bytes = (encoded.len() / (GROUP_BYTES + 1) * GROUP_BYTES).saturating_sub(filling);
+        let padding = encoded.last().map_or(0, |marker| usize::from(MARKER_FULL - marker));
+        // With the exact capacity, the vector converts to `Bytes` without another allocation.
+        let bytes = (encoded.len() / (GROUP_BYTES + 1) * GROUP_BYTES).saturating_sub(padding);
         let mut user_key = Vec::with_capacity(bytes);
         Self::decode_to(encoded, &mut user_key)?;
         Ok(user_key)
     }
 
-    /// As [`Self::decode_encoded`], behind what `out` holds. After an error a part of it is there.
+    /// Like [`Self::decode_encoded`], but appends to `out`. After an error, `out` may contain part of the key.
     pub(crate) fn decode_to(encoded: &[u8], out: &mut impl BufMut) -> Result<()> {
         const CORRUPT: Error = Error::Corrupt { what: "key encoding" };
         let (chunks, rest) = encoded.as_chunks::<{ GROUP_BYTES + 1 }>();
         let Some((last, full)) = chunks.split_last() else { return Err(CORRUPT) };
         let &[ref group @ .., marker] = last;
-        let filling = usize::from(MARKER_FULL - marker);
-        if !rest.is_empty() || !(1..=GROUP_BYTES).contains(&filling) {
+        let padding = usize::from(MARKER_FULL - marker);
+        if !rest.is_empty() || !(1..=GROUP_BYTES).contains(&padding) {
             return Err(CORRUPT);
         }
         for &[ref group @ .., marker] in full {
@@ -97,7 +97,7 @@ impl Key {
             }
             out.put_slice(group);
         }
-        let (tail, zeroes) = group.split_at(GROUP_BYTES - filling);
+        let (tail, zeroes) = group.split_at(GROUP_BYTES - padding);
         if zeroes.iter().any(|byte| *byte != 0) {
             return Err(CORRUPT);
         }
@@ -105,28 +105,28 @@ impl Key {
         Ok(())
     }
 
-    /// The first user key whose encoding is `bound`, or lies behind it. Regions end at bytes that encode no key where
-    /// they were split among raw keys.
+    /// Returns the smallest user key whose encoding is at or after `bound`. `bound` need not be a valid encoding: a
+    /// region that was split between raw keys can have any bytes as its boundary.
     pub fn first_from(bound: &[u8]) -> Vec<u8> {
         let mut user_key = Vec::with_capacity(bound.len());
         let mut rest = bound;
         while let Some((&[ref group @ .., marker], behind)) = rest.split_first_chunk::<{ GROUP_BYTES + 1 }>() {
             if marker != MARKER_FULL {
-                // It ends in this group. The more bytes of it are the key's, the larger is the marker, which has to be
-                // as large as this one, and larger if something follows.
+                // The key ends in this group, and a longer key has a larger marker. The key's marker must be at least
+                // the marker in `bound`, and larger if `bound` has more bytes.
                 let least = usize::from(marker) + usize::from(!behind.is_empty());
                 let ours = least.saturating_sub(usize::from(MARKER_FULL) - GROUP_BYTES);
-                user_key.extend(group.iter().take(ours.max(without_filling(group))));
+                user_key.extend(group.iter().take(ours.max(unpadded_len(group))));
                 return user_key;
             }
             user_key.extend_from_slice(group);
             rest = behind;
         }
-        user_key.extend(rest.iter().take(without_filling(rest)));
+        user_key.extend(rest.iter().take(unpadded_len(rest)));
         user_key
     }
 
-    /// The engine key of this key's version at `ts`. Of two versions the newer sorts first.
+    /// Returns the engine key of this key's version at `ts`. Newer versions sort first.
     pub fn append_ts(&self, ts: Timestamp) -> Vec<u8> {
         let mut versioned = Vec::with_capacity(self.0.len() + Self::TIMESTAMP_BYTES + 1);
         versioned.extend_from_slice(&self.0);
@@ -134,7 +134,7 @@ impl Key {
         versioned
     }
 
-    /// The first engine key behind every version of this key.
+    /// Returns the first engine key after all versions of this key.
     pub fn behind_versions(&self) -> Vec<u8> {
         let mut behind = self.append_ts(Timestamp::ZERO);
         behind.push(0);
@@ -152,21 +152,21 @@ impl Key {
         Ok((encoded, Timestamp(!u64::from_be_bytes(*ts))))
     }
 
-    /// The hash of an encoded key, for tables whose length is a power of two. FNV-1a with its standard seed: the same
-    /// in every process, so that runs can be repeated.
+    /// Hashes an encoded key, for tables whose length is a power of two. The hash is FNV-1a with the standard seed, so
+    /// it is the same in every process and runs are reproducible.
     #[doc(hidden)]
     pub fn hash(encoded: &[u8]) -> u64 {
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         for byte in encoded {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        // The low bits of FNV depend on the low bits of the bytes only; fold the high ones in.
+        // The low bits of FNV depend only on the low bits of the input bytes, so mix in the high bits.
         hash ^ (hash >> 32)
     }
 }
 
-/// Length of `group` without the zeroes at its end.
-fn without_filling(group: &[u8]) -> usize {
+/// The length of `group` without trailing zeros.
+fn unpadded_len(group: &[u8]) -> usize {
     group.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_key_encodes_to_is_refused() {
+    fn invalid_encodings_are_rejected() {
         let good = Key::encode(b"nokv-rust").into_encoded();
         for length in 0..good.len() {
             assert!(Key::from_encoded(good.slice(..length)).decode().is_err(), "cut off at {length}");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_key_from_any_bytes() {
+    fn first_from_accepts_invalid_encodings() {
         let whole = Key::encode(b"nokv-rust");
         assert_eq!(Key::first_from(whole.as_encoded()), b"nokv-rust");
         for (bound, first) in [
@@ -223,18 +223,18 @@ mod tests {
         }
     }
 
-    /// Bytes that groups, filling and markers are made of.
+    /// Generates byte strings from values that occur as data, padding and markers.
     fn special_bytes() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(prop_oneof![Just(0), Just(1), Just(b'k'), 0xf6..=0xff_u8], 0..30)
     }
 
     proptest! {
         #[test]
-        fn no_key_is_between_a_bound_and_the_first_from_it(bound in special_bytes(), other in special_bytes()) {
+        fn first_from_is_the_smallest_key_not_below_the_bound(bound in special_bytes(), other in special_bytes()) {
             let first = Key::first_from(&bound);
             prop_assert!(*Key::encode(&first).as_encoded() >= *bound);
             prop_assert_eq!(*Key::encode(&other).as_encoded() >= *bound, other >= first);
-            // The nearest keys before it are a byte shorter, or end with a smaller one.
+            // The closest preceding keys are one byte shorter, or have a smaller byte in the last position.
             if let Some((last, beginning)) = first.split_last() {
                 let before = [beginning, last.checked_sub(1).as_slice(), &[0xff; 9]].concat();
                 let before = if *last == 0 { beginning } else { &before };
@@ -243,7 +243,7 @@ mod tests {
         }
 
         #[test]
-        fn order_and_content_survive(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
+        fn encoding_preserves_order_and_round_trips(a in any::<Vec<u8>>(), b in any::<Vec<u8>>()) {
             let (ka, kb) = (Key::encode(&a), Key::encode(&b));
             prop_assert_eq!(ka.cmp(&kb), a.cmp(&b));
             prop_assert_eq!(a == b, ka.as_encoded().starts_with(kb.as_encoded()));

@@ -1,35 +1,35 @@
-//! Refusals of a command. They are replies, not failures: each says what the client must do, and carries all that
-//! `kvrpcpb.KeyError` has a field for. Keys in them are user keys.
+//! The reasons for which a command is rejected. They are normal replies, not failures. Each error tells the client what
+//! to do next, and carries the data for the fields of `kvrpcpb.KeyError`. All keys in these errors are user keys.
 
 use bytes::Bytes;
 use nokv_engine::ShownKey;
 
 use crate::{Assertion, LockInfo, Timestamp, WaitFor};
 
-/// A reply: the result, or the reason why the keys' state does not allow it.
+/// A command's reply: either its result, or the reason why it was rejected.
 pub type Reply<T> = std::result::Result<T, KeyError>;
 
-/// Reason why a key's state does not allow a command. Nothing has been written.
+/// The reason why a command was rejected. A rejected command writes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// Another transaction holds the key. Ask for its status at its primary, resolve the lock or back off, and try
-    /// again.
+    /// Another transaction has locked the key. Check that transaction's status at its primary, resolve the lock or back
+    /// off, and retry.
     #[error("key \"{}\" is locked by transaction {}", ShownKey::new(&.0.key), .0.start_ts)]
     Locked(LockInfo),
-    /// The read, or the transaction, is older than the safe point: what it would have to see may be gone. Begin anew
-    /// at a newer timestamp.
+    /// The read or transaction is older than the safe point, so the versions that it needs may have been removed.
+    /// Restart it at a newer timestamp.
     #[error(
         "timestamp {ts} is below the safe point {safe_point}: older versions may have been garbage collected, or never \
          replicated here"
     )]
     BelowSafePoint {
-        /// The read's version, or the transaction's start.
+        /// The read timestamp, or the transaction's start timestamp.
         ts: Timestamp,
         /// The safe point.
         safe_point: Timestamp,
     },
-    /// The read is as of a time that has not come: nobody was given its timestamp, and what it would show could still
-    /// change. Read at a timestamp that was given out, or at the largest there is for the newest values.
+    /// The read timestamp is in the future: the oracle has not allocated it, so the result could still change. Read at
+    /// an allocated timestamp, or at [`Timestamp::MAX`] for the newest values.
     #[error(
         "timestamp {ts} lies {} ms ahead of the cluster's clock, which is at {newest}: read at a timestamp that the \
          cluster has given out, or at {} for the newest values",
@@ -37,66 +37,66 @@ pub enum KeyError {
         Timestamp::MAX
     )]
     NotGivenOut {
-        /// The read's version.
+        /// The read timestamp.
         ts: Timestamp,
-        /// The newest timestamp that was given out.
+        /// The newest allocated timestamp.
         newest: Timestamp,
     },
-    /// A transaction committed the key after this one started, or this one was rolled back before. Start over at a
-    /// newer timestamp.
+    /// Another transaction committed the key after this transaction started, or this transaction was already rolled
+    /// back. Restart the transaction at a newer timestamp.
     #[error(
         "write conflict on key \"{}\": transaction {start_ts} conflicts with transaction {conflict_start_ts} at \
          {conflict_commit_ts} ({reason:?})",
         ShownKey::new(key)
     )]
     WriteConflict {
-        /// The refused transaction.
+        /// The start timestamp of the rejected transaction.
         start_ts: Timestamp,
-        /// The transaction it met.
+        /// The start timestamp of the conflicting transaction.
         conflict_start_ts: Timestamp,
-        /// Timestamp of that one's record.
+        /// The timestamp of the conflicting record.
         conflict_commit_ts: Timestamp,
         /// The user key.
         key: Bytes,
-        /// The refused transaction's primary, a user key.
+        /// The primary key of the rejected transaction.
         primary: Bytes,
         /// Kind of conflict.
         reason: ConflictReason,
     },
-    /// The holder of a lock waits, directly or through others, for this transaction. Roll it back and begin anew, so
-    /// that the others can go on.
+    /// The lock's holder is waiting, directly or indirectly, for this transaction. Roll back and restart this
+    /// transaction, so that the others can proceed.
     #[error(
         "deadlock: key \"{}\" is locked by transaction {}, which is waiting for this transaction",
         ShownKey::new(&.lock.key),
         .lock.start_ts
     )]
     Deadlock {
-        /// The lock that was to be waited for.
+        /// The lock that this transaction would have waited for.
         lock: LockInfo,
-        /// The cycle of waiting transactions, from this one round to itself.
+        /// The wait-for cycle, starting and ending at this transaction.
         chain: Vec<WaitFor>,
     },
-    /// The key to insert, or that must not exist, exists. Show it to the user; trying again does not help.
+    /// The key of an `Insert` or `CheckNotExists` already exists. Report the error to the user; a retry does not help.
     #[error("key \"{}\" already exists", ShownKey::new(key))]
     AlreadyExists {
         /// The user key.
         key: Bytes,
     },
-    /// An assertion about the key does not hold: the client's idea of the data is wrong. Abort and report a bug.
+    /// An assertion about the key failed. Abort the transaction and report a bug.
     #[error("assertion {assertion:?} failed on key \"{}\" in transaction {start_ts}", ShownKey::new(key))]
     AssertionFailed {
-        /// The refused transaction.
+        /// The start timestamp of the rejected transaction.
         start_ts: Timestamp,
         /// The user key.
         key: Bytes,
         /// The assertion.
         assertion: Assertion,
-        /// The transaction that wrote what exists; zero if nothing does.
+        /// The start timestamp of the transaction that wrote the existing value; zero if the key has no value.
         existing_start_ts: Timestamp,
-        /// Its commit timestamp; zero if nothing exists.
+        /// The commit timestamp of the existing value; zero if the key has no value.
         existing_commit_ts: Timestamp,
     },
-    /// A rollback is refused: the transaction has committed. Abort the rollback: the data stays.
+    /// A rollback is rejected because the transaction has already committed.
     #[error("transaction {start_ts} is committed at {commit_ts} on key \"{}\"", ShownKey::new(key))]
     Committed {
         /// The transaction.
@@ -106,7 +106,7 @@ pub enum KeyError {
         /// The user key.
         key: Bytes,
     },
-    /// A commit is refused: the transaction is rolled back for ever. Abort: nothing of it is visible, or ever will be.
+    /// A commit is rejected because the transaction was rolled back. None of its writes will ever be visible.
     #[error("transaction {start_ts} is rolled back on key \"{}\"", ShownKey::new(key))]
     RolledBack {
         /// The transaction.
@@ -114,8 +114,8 @@ pub enum KeyError {
         /// The user key.
         key: Bytes,
     },
-    /// A commit is refused: the key holds neither this transaction's lock nor a record of it. Its prewrite is missing
-    /// or still on its way: try again, or start over.
+    /// A commit is rejected because the key has neither a lock nor a record of this transaction. The prewrite was lost
+    /// or is still in flight. Retry the commit, or restart the transaction.
     #[error("transaction {start_ts} has no lock on key \"{}\"", ShownKey::new(key))]
     TxnLockNotFound {
         /// The transaction.
@@ -123,8 +123,8 @@ pub enum KeyError {
         /// The user key.
         key: Bytes,
     },
-    /// To be prewritten, but the key's pessimistic lock is gone, and it was changed since: the transaction may have
-    /// read what is no more. Begin it anew.
+    /// A prewrite is rejected because the key's pessimistic lock was lost and the key may have changed since. The
+    /// transaction may have read a stale value, so restart it.
     #[error("transaction {start_ts} has lost its pessimistic lock on key \"{}\"", ShownKey::new(key))]
     PessimisticLockNotFound {
         /// The transaction.
@@ -132,16 +132,17 @@ pub enum KeyError {
         /// The user key.
         key: Bytes,
     },
-    /// Nothing is known of the transaction at its primary, and the caller did not want that turned into a rollback.
-    /// Its prewrite may yet come: ask again later, with `rollback_if_not_exist` once its time is over.
+    /// The primary has neither a lock nor a record of the transaction, and the caller did not request a rollback. The
+    /// prewrite may still be in flight. Retry later, and set `rollback_if_not_exist` once the TTL has expired.
     #[error("transaction {start_ts} not found at its primary key \"{}\"", ShownKey::new(primary))]
     TxnNotFound {
         /// The transaction.
         start_ts: Timestamp,
-        /// The user key that was taken for the primary.
+        /// The user key that the request named as the primary.
         primary: Bytes,
     },
-    /// A reader has pushed the transaction: it must commit later. Draw a new commit timestamp and commit again.
+    /// The commit timestamp is too low, usually because a reader has pushed the transaction's `min_commit_ts`. Allocate
+    /// a new commit timestamp and retry.
     #[error(
         "transaction {start_ts} cannot commit key \"{}\" at {attempted_commit_ts}: the minimum commit timestamp is \
          {min_commit_ts}",
@@ -150,28 +151,28 @@ pub enum KeyError {
     CommitTsExpired {
         /// The transaction.
         start_ts: Timestamp,
-        /// The refused commit timestamp.
+        /// The rejected commit timestamp.
         attempted_commit_ts: Timestamp,
         /// The user key.
         key: Bytes,
         /// The earliest commit timestamp that is accepted.
         min_commit_ts: Timestamp,
     },
-    /// A commit timestamp must lie after the start timestamp. The client is at fault: abort.
+    /// The commit timestamp is not greater than the start timestamp. This is a bug in the client; abort.
     #[error("commit timestamp {commit_ts} is not after start timestamp {start_ts}")]
     CommitTsNotAfterStart {
         /// The transaction.
         start_ts: Timestamp,
-        /// The refused commit timestamp.
+        /// The rejected commit timestamp.
         commit_ts: Timestamp,
     },
-    /// The status was asked for at a key that is not the transaction's primary. Ask at the lock's primary.
+    /// A status check named a key that is not the transaction's primary. Repeat the check at the lock's primary.
     #[error("key \"{}\" is not the primary of transaction {}", ShownKey::new(&.0.key), .0.start_ts)]
     PrimaryMismatch(LockInfo),
 }
 
 impl KeyError {
-    /// Bytes that it takes in memory, for the keys that it names.
+    /// The memory used by the keys in this error, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Locked(lock) | Self::PrimaryMismatch(lock) => lock.bytes(),
@@ -195,8 +196,8 @@ impl KeyError {
 pub enum ConflictReason {
     /// Another transaction's commit is newer than this transaction's start.
     Optimistic,
-    /// This transaction itself was rolled back before.
+    /// This transaction was already rolled back.
     SelfRolledBack,
-    /// A commit is newer than what the transaction knew when it asked for a lock: lock again with a newer timestamp.
+    /// A commit is newer than the `for_update_ts` of a pessimistic lock request. Retry with a newer timestamp.
     PessimisticRetry,
 }

@@ -1,6 +1,6 @@
-//! Transactions over a multi-version key space, as the Percolator paper has them and TiKV and TinyKV refined them.
-//! This crate is pure: a read view and a command go in, a write batch and a reply come out. It knows nothing of
-//! regions, of replication, of clocks, threads or sockets.
+//! Percolator transactions over a multi-version key space, with the extensions of TiKV and TinyKV. Commands are pure
+//! functions: each takes a read view, and returns a reply and, if it writes, a write batch. The crate does not depend
+//! on regions, replication, clocks, threads or sockets.
 //!
 //! ```text
 //!            keys                                    command
@@ -11,59 +11,61 @@
 //!        └─────────┘          └──────┘        └───────────────────┘ batch+reply └───────────┘
 //!                                reads ─────▶ Get, BatchGet, Scan: no latch, no batch
 //!
-//!   one key's records       Cf::Lock      user key              → who holds it, and what will become of it
-//!                           Cf::Write     user key, timestamp ↓ → commits (at commit_ts), rollback marks (at start_ts)
-//!                           Cf::Default   user key, start_ts  ↓ → values too long for the records
+//!   one key's records       Cf::Lock      user key              → the lock's transaction and its pending change
+//!                           Cf::Write     user key, timestamp ↓ → commits (at commit_ts), rollbacks (at start_ts)
+//!                           Cf::Default   user key, start_ts  ↓ → values too long to store inline
 //! ```
 //!
-//! A transaction is prewritten on all its keys, then committed on its primary, which decides, then on the others.
-//! A client that meets its lock asks for its status at the primary, and resolves.
+//! A client prewrites all keys of a transaction, commits the primary key, and then commits the secondary keys. The
+//! commit of the primary decides the transaction. A client that encounters a lock checks the transaction's status at
+//! the primary, and then resolves the lock.
 //!
-//! # Map
-//! | file | what it holds |
-//! | --- | --- |
-//! | `timestamp.rs`, `key.rs` | time, and keys as the engine orders them |
-//! | `lock.rs`, `write_record.rs`, `field_codec.rs` | the records and their bytes |
-//! | `holders.rs` | the locks on one key: one exclusive lock, or shared ones |
-//! | `mutation.rs`, `read_point.rs` | a client's changes; timestamp and isolation of a read |
-//! | `commands/` | the commands, one file each |
-//! | `versions.rs` | reading one key's records: the visible value, the outcome of a transaction |
-//! | `effects.rs` | writing them: claim, commit, roll back |
-//! | `newest_records.rs` | records that need no lookup |
-//! | `garbage.rs` | the garbage among the records of a key |
-//! | `lock_walk.rs` | walking a range's locks, a bounded number at a time |
-//! | `outcome.rs`, `key_error.rs`, `error.rs` | results: effects, refusals, failures |
-//! | `own_writes.rs` | a transaction's buffered writes, and how its scans see them |
-//! | `wait_for.rs` | transactions that wait for each other |
-//! | `latches/` | order of commands on the same keys |
-//! | `in_memory_locks.rs` | locks that are not records yet; the largest timestamp of a read on this store |
+//! # Example
+//! A reader sees the newest version that was committed at or below its timestamp:
+//!
+//! ```text
+//!   transaction     start_ts  commit_ts   a          b         c
+//!   T1              10        11          put a1     put b1    put c1
+//!   T2              20        25          put a2     delete
+//!   T3              28        not yet                          lock (put c3)
+//!
+//!   reader at 22                          a1         b1        c1       T2 committed after 22; T3 started after 22
+//!   reader at 30                          a2         no value  Locked   T3 may still commit at or below 30
+//! ```
 //!
 //! # Invariants
-//! 1. A commit lies above its transaction's start. (Checked by [`Commit`] and [`ResolveLock`].)
-//! 2. On one key a transaction is committed, or rolled back, or neither; never both, and never differently later.
-//! 3. A rollback mark forbids its transaction's prewrite for ever. None is collapsed, and where one falls on another
-//!    transaction's commit, that record carries both. It goes only below the safe point, where no prewrite is let in.
+//! 1. A commit timestamp is greater than its transaction's start timestamp. [`Commit`] and [`ResolveLock`] check this.
+//! 2. A transaction is never both committed and rolled back on a key, and neither outcome is ever reversed.
+//! 3. A rollback record (or "rollback mark") rejects every later prewrite of its transaction. Rollback records are
+//!    never collapsed. If a rollback has the timestamp of another transaction's commit, one record stores both. A
+//!    rollback record is removed only below the safe point, where all prewrites are rejected.
 //! 4. A value in `Cf::Default` belongs to exactly one lock or put record.
-//! 5. A command that refuses writes nothing at all; one that comes twice changes nothing the second time.
-//! 6. Rollback marks and Lock records hide nothing from a reader.
-//! 7. Latches on all keys of a writing command are held from before its view until the next command's view shows
-//!    its batch; without them none of the above holds.
-//! 8. A record that this version does not wholly understand is an [`Error`], never a guess.
-//! 9. No transaction commits at or below a timestamp at which its keys were read without it: one whose timestamp is not
-//!    drawn after its prewrites gets it from [`InMemoryLocks`], to which every read reports its version before its
-//!    view.
-//! 10. A key with a pessimistic lock is changed by its transaction alone; its prewrite turns the lock into an ordinary
-//!     one, or finds that it was lost and nobody has changed the key.
-//! 11. A lock that commits asynchronously keeps its bound: no push, no heartbeat, no age changes it.
-//! 12. Only a prewritten lock names its transaction's final primary. No status check rolls back a prewritten secondary.
-//! 13. A key has one exclusive lock or several shared ones. A shared lock changes no value, and commits in two
-//!     phases.
+//! 5. A rejected command writes nothing. Repeating a command changes nothing.
+//! 6. Write records of kind `Rollback` and `Lock` never hide an older value from a reader.
+//! 7. The caller holds the latches of all keys of a write command, from before it takes the view until the batch is
+//!    visible to the next command. The invariants above depend on this.
+//! 8. A record with an unknown format or field is an [`Error`]. It is never skipped or partly interpreted.
+//! 9. No transaction commits at or below the timestamp of a read that missed its writes. A commit timestamp is either
+//!    allocated after all prewrites, or chosen by [`InMemoryLocks`], to which every read reports its timestamp before
+//!    it takes a view.
+//! 10. Only the holder of a pessimistic lock can change the key. Its prewrite converts the lock to an ordinary lock or,
+//!     if the lock was lost, verifies that the key has not changed.
+//! 11. The `min_commit_ts` of an async-commit lock is fixed. Readers, heartbeats and expiry do not change it.
+//! 12. Only a prewritten lock is certain to name its transaction's final primary. A status check never rolls back a
+//!     prewritten secondary.
+//! 13. A key has either one exclusive lock or one or more shared locks. A shared lock changes no value, and its
+//!     transaction uses two-phase commit.
 //!
-//! `tests/scripts` shows each rule as a trace; `tests/model` holds all commands against a naive map of versions.
+//! `tests/scripts` demonstrates each rule with a trace. `tests/model` compares all commands with a naive model.
 //!
-//! # Deliberately absent
-//! Raw keys: they are no transaction's business.
-//! Checks of region, epoch and range, and bounds on the number of keys: the caller's.
+//! # Where new code belongs
+//! - A new command is a struct with an `execute` method, in its own file under `commands/`. It reads write records
+//!   through `versions.rs` and changes locks through `effects.rs`. Add a script and a model case for it.
+//! - A new field of a lock or write record needs a new tag. Older releases reject unknown tags, so the caller must not
+//!   write the field until the cluster version enables it.
+//! - Code that needs a clock, I/O or a region belongs in the server's executor. The caller also checks the region, its
+//!   epoch and key range, and limits the number of keys.
+//! - Raw keys are not transactional and do not belong in this crate.
 
 mod commands;
 mod effects;

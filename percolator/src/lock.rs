@@ -1,17 +1,18 @@
-//! The record in `Cf::Lock`: a transaction's claim on a key between prewrite and commit.
+//! The lock record in `Cf::Lock`, which reserves a key for a transaction until it commits or rolls back.
 //!
 //! ```text
-//! head (0x10 | kind) · start_ts u64 · ttl_ms varint · primary (length, user key) · fields …
+//! header (0x10 | kind) · start_ts u64 · ttl_ms varint · primary (length, user key) · fields …
 //!   kind   1 Put, 2 Delete, 3 Lock, 4 Pessimistic
 //!   field  tag · length · content
 //!            1 short value   2 txn_size varint   3 min_commit_ts u64   4 for_update_ts u64
-//!            5 commits asynchronously: on the primary the other keys (length, user key) …, else empty
-//!            6 is kept for rollback timestamps overlapping this lock
+//!            5 async commit: on the primary, the secondary keys (length, user key) …; otherwise empty
+//!            6 reserved for rollback timestamps that overlap this lock
 //!            7 the lock is shared: the records of its younger holders (length, record) …
 //!            8 the shared lock is closed to new holders (empty content)
-//!            9 how far copies of the key may lack this exclusive lock, u64
+//!            9 copied_ts u64 of an exclusive lock (see `Holders::copied_ts`)
 //! ```
-//! Integers of fixed size are big-endian; a field that is zero or absent is left out.
+//!
+//! Fixed-size integers are big-endian. A field that is zero or absent is omitted.
 
 use bytes::Bytes;
 
@@ -28,22 +29,22 @@ pub(crate) const TAG_SHARED: u8 = 7;
 pub(crate) const TAG_CLOSED: u8 = 8;
 pub(crate) const TAG_COPIED_TS: u8 = 9;
 
-/// Change of the key when the transaction commits.
+/// The change that is applied to the key when the transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum LockKind {
-    /// Set its value.
+    /// Sets the key's value.
     Put = 1,
-    /// Remove it.
+    /// Deletes the key.
     Delete = 2,
-    /// Nothing: only keep others from writing it meanwhile. Readers pass it.
+    /// Changes nothing, but blocks other writers. Readers ignore the lock.
     Lock = 3,
-    /// It does not say yet: the key is locked before its prewrite. Readers pass it.
+    /// A pessimistic lock, acquired before the prewrite. It has no change yet, and readers ignore it.
     Pessimistic = 4,
 }
 
 impl LockKind {
-    /// True if the key has another value once the transaction is committed.
+    /// True if committing the lock puts or deletes the key.
     pub fn changes_value(self) -> bool {
         matches!(self, LockKind::Put | LockKind::Delete)
     }
@@ -52,29 +53,29 @@ impl LockKind {
 /// A lock record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
-    /// Change of the key.
+    /// The change to apply at commit.
     pub kind: LockKind,
-    /// The user key whose lock and record decide the transaction.
+    /// The transaction's primary key (a user key).
     pub primary: Bytes,
     /// The transaction.
     pub start_ts: Timestamp,
     /// Time to live after the physical part of `start_ts`, in milliseconds.
     pub ttl_ms: u64,
-    /// Pessimistic transactions only; zero otherwise.
+    /// The timestamp at which a pessimistic transaction checked for conflicts; zero for an optimistic transaction.
     pub for_update_ts: Timestamp,
-    /// Number of the transaction's keys in this region, as its client reported it; 0 = unknown. A hint for resolving.
+    /// Number of the transaction's keys in this region, as a hint for lock resolution; 0 if unknown.
     pub txn_size: u64,
-    /// The transaction commits at this timestamp or later; zero = it did not agree to be pushed.
+    /// The lower bound of the commit timestamp. Zero means that readers cannot push the transaction.
     pub min_commit_ts: Timestamp,
     /// A put's value, unless it is in `Cf::Default`; at most [`INLINE_VALUE_BYTES_MAX`] long.
     pub short_value: Option<Bytes>,
-    /// Set for async commit: the transaction is committed as soon as all its keys are locked, at the largest of their
-    /// bounds. On the primary it names all other keys (user keys); elsewhere it is empty.
+    /// `Some` if the transaction uses async commit. The primary lock lists all secondary keys (user keys). In the other
+    /// locks, the list is empty.
     pub async_commit: Option<Vec<Bytes>>,
 }
 
 impl Lock {
-    /// The record's bytes.
+    /// Encodes the lock record.
     pub fn encode(&self) -> Vec<u8> {
         let value_bytes = self.short_value.as_ref().map_or(0, Bytes::len);
         let mut out = Vec::with_capacity(48 + self.primary.len() + value_bytes);
@@ -104,18 +105,18 @@ impl Lock {
         out
     }
 
-    /// Reads a record. Primary and short value share `record`'s memory.
+    /// Decodes a lock record. The primary key and the short value share memory with `record`.
     ///
-    /// Of shared locks it returns the oldest, which is enough for a reader: none of them changes the value.
-    /// [`Holders::decode`](crate::Holders::decode) returns all.
+    /// For a shared lock, returns only the oldest holder's lock. That is enough for a reader, because no shared lock
+    /// changes the value. [`Holders::decode`](crate::Holders::decode) returns all holders.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] or [`Error::UnknownFormat`]; stop, as those say.
+    /// [`Error::Corrupt`] or [`Error::UnknownFormat`] if the record cannot be decoded.
     pub fn decode(record: &Bytes) -> Result<Self> {
         Self::decode_with(record, |_, _| Ok(()))
     }
 
-    /// As [`Lock::decode`], and passes the fields that belong to [`Holders`](crate::Holders) to `holders_field`.
+    /// Like [`Lock::decode`], but passes the fields that belong to [`Holders`](crate::Holders) to `holders_field`.
     pub(crate) fn decode_with<'r>(
         record: &'r Bytes,
         mut holders_field: impl FnMut(u8, FieldReader<'r>) -> Result<()>,
@@ -175,12 +176,12 @@ impl Lock {
         self.kind == LockKind::Put && self.short_value.is_none()
     }
 
-    /// True if `key`, which carries this lock, is the primary.
+    /// True if `key`, the key that this lock is on, is the transaction's primary.
     pub fn is_on_primary(&self, key: &Key) -> bool {
         *key == Key::encode(&self.primary)
     }
 
-    /// The lock as clients get it.
+    /// Converts the lock to the form that is returned to clients.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if `key` is not an encoded key.
@@ -205,28 +206,28 @@ impl Lock {
 pub struct LockInfo {
     /// The locked user key.
     pub key: Bytes,
-    /// The user key that decides the transaction: ask for its status there.
+    /// The transaction's primary key (a user key), where its status can be checked.
     pub primary: Bytes,
     /// The transaction.
     pub start_ts: Timestamp,
     /// Time to live after the physical part of `start_ts`, in milliseconds.
     pub ttl_ms: u64,
-    /// Change of the key.
+    /// The change to apply at commit.
     pub kind: LockKind,
     /// Number of the transaction's keys in this region; 0 = unknown.
     pub txn_size: u64,
-    /// Pessimistic transactions only; zero otherwise.
+    /// The timestamp at which a pessimistic transaction checked for conflicts; zero for an optimistic transaction.
     pub for_update_ts: Timestamp,
-    /// The transaction commits no earlier; zero = not bound.
+    /// The lower bound of the commit timestamp; zero if there is none.
     pub min_commit_ts: Timestamp,
-    /// The transaction is committed as soon as all its keys are locked.
+    /// True if the transaction uses async commit: it is committed as soon as all its keys are locked.
     pub use_async_commit: bool,
-    /// All its other keys, if this is its primary and it uses async commit.
+    /// All secondary keys, if this is the primary lock of an async-commit transaction.
     pub secondaries: Vec<Bytes>,
 }
 
 impl LockInfo {
-    /// Bytes that it takes in memory, for the keys that it names.
+    /// The memory used by the keys in this value, in bytes.
     pub fn bytes(&self) -> usize {
         let secondaries = self.secondaries.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
         self.key.len() + self.primary.len() + secondaries
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_stays() {
+    fn encoding_is_stable() {
         let plain = lock().encode();
         assert_eq!(plain, [0x11, 0, 0, 0, 0, 0, 0, 1, 2, 0xb8, 0x17, 1, b'p']);
         let full = Lock {
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_an_error() {
+    fn unknown_or_malformed_records_are_rejected() {
         let good = lock().encode();
         let decode_with = |at: usize, byte: u8| {
             let mut record = good.clone();
@@ -308,7 +309,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_survive(
+        fn records_round_trip(
             kind in prop_oneof![
                 Just(LockKind::Put),
                 Just(LockKind::Delete),
@@ -335,7 +336,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(record in any::<Vec<u8>>()) {
+        fn decoding_arbitrary_bytes_never_panics(record in any::<Vec<u8>>()) {
             let _ = Lock::decode(&record.into());
         }
     }

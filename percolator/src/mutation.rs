@@ -1,48 +1,48 @@
-//! Mutations: changes of keys that a client asks for.
-//! (Changes for the engine are a `WriteBatch`.)
+//! Mutations: the changes to keys that a client requests in a prewrite. The prewrite translates them into a
+//! `WriteBatch` for the engine.
 
 use bytes::Bytes;
 
 use crate::Key;
 
-/// One key's part of a prewrite.
+/// The part of a prewrite that concerns one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mutation {
     /// The key.
     pub key: Key,
-    /// Change of the key.
+    /// The operation on the key.
     pub op: MutationOp,
-    /// The client's assumption about the key's present state.
+    /// The client's assertion about whether the key exists.
     pub assertion: Assertion,
-    /// Guard that keeps other transactions from changing it.
+    /// How the key is protected from concurrent writes.
     pub guard: KeyGuard,
 }
 
-/// Guard of a key between the transaction's begin and its prewrite.
+/// How a key is protected from concurrent writes between the transaction's start and its prewrite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeyGuard {
-    /// Nothing but the prewrite itself: a commit since the transaction's start is a conflict.
+    /// Only by the prewrite's conflict check: any commit since the transaction's start is a conflict.
     #[default]
     Prewrite,
-    /// A pessimistic lock of the transaction. If it was lost, the key must not have changed since the start.
+    /// By the transaction's pessimistic lock. If the lock was lost, the key must not have changed since `start_ts`.
     PessimisticLock,
-    /// Another key's lock, by which programs always go first. Commits of others do not count, unless the transaction
-    /// would commit at or below one of them.
+    /// By a lock on another key, which all writers acquire first. Another transaction's commit is a conflict only if
+    /// this transaction would commit at or below it.
     OtherKey,
 }
 
-/// Change of a key.
+/// An operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MutationOp {
-    /// Set its value, whatever is there.
+    /// Sets the key's value, whether or not the key exists.
     Put(Bytes),
-    /// Remove it, if it is there.
+    /// Deletes the key, if it exists.
     Delete,
-    /// Keep others from writing it, and change nothing. A shared lock of the transaction stays shared.
+    /// Blocks other writers without changing the key. If the transaction holds a shared lock, the lock stays shared.
     Lock,
-    /// Set its value; refused if it exists.
+    /// Sets the key's value. Rejected if the key exists.
     Insert(Bytes),
-    /// Only check that it does not exist; leaves no lock.
+    /// Checks that the key does not exist, and writes no lock.
     CheckNotExists,
 }
 
@@ -61,10 +61,10 @@ impl MutationOp {
     }
 }
 
-/// A client's assumption about a key's state at prewrite; refused if it does not hold.
+/// A client's assertion about whether a key exists. The prewrite is rejected if the assertion fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Assertion {
-    /// None.
+    /// No assertion.
     #[default]
     None,
     /// The key has a value.
@@ -73,14 +73,14 @@ pub enum Assertion {
     NotExist,
 }
 
-/// Strictness of the check of assertions.
+/// How strictly assertions are checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssertionLevel {
-    /// Not at all.
+    /// Assertions are ignored.
     #[default]
     Off,
-    /// Only where it costs no further read.
+    /// An assertion is checked only if the key's newest record shows whether the key exists.
     Fast,
-    /// Always.
+    /// Every assertion is checked.
     Strict,
 }

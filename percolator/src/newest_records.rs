@@ -1,9 +1,10 @@
-//! Upper bound for the timestamps of a key's records, without a lookup. A write has to know of records above its own
-//! timestamp: there are none, nearly always, and to find that out takes a lookup in every table.
+//! An in-memory upper bound on the timestamps of each key's write records. A write command must check for records newer
+//! than its own timestamp. There are almost never any, but proving that in the engine takes a lookup in every table.
 //!
 //! ```text
-//!   written before this store led ──▶ older than a timestamp that the oracle gave since
-//!   written since                 ──▶ noted here, by hash of the key        newest = the later of the two
+//!   records written before this store became leader ──▶ below a timestamp allocated after the election
+//!   records written since then                      ──▶ tracked here, by key hash
+//!   upper bound = the larger of the two
 //! ```
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,14 +14,14 @@ use nokv_engine::{Cf, WriteBatch, WriteOp};
 
 use crate::{Key, Timestamp};
 
-/// The newest records that were written since this process began. Keys that share a slot cost each other a lookup at
-/// times, never a mistake.
+/// The timestamps of the newest write records written by this process, indexed by key hash. A hash collision can cause
+/// a needless lookup, but never a wrong result.
 #[derive(Debug)]
 pub struct NewestRecords {
     slots: Box<[AtomicU64]>,
 }
 
-/// Knowledge of the records in a command's view.
+/// Tells a command which write records cannot exist in its view, so that it can skip lookups.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KnownRecords<'n>(Option<Known<'n>>);
 
@@ -37,7 +38,8 @@ impl NewestRecords {
         Self { slots: (0..slots.max(1).next_power_of_two()).map(|_| AtomicU64::new(0)).collect() }
     }
 
-    /// Notes the records of a batch: before it can be in any view, and while its keys are latched.
+    /// Tracks the write records in `batch`. Call this while the keys are latched, before the batch is visible in any
+    /// view.
     pub fn note(&self, batch: &WriteBatch) {
         fail_point!(FORGET_NEWEST_RECORDS, return);
         for op in batch.ops().flatten() {
@@ -49,14 +51,14 @@ impl NewestRecords {
         }
     }
 
-    /// Knowledge of views in which every record was either noted here or lies at or below `others_until`, by the
-    /// oracle's clock. It does not cover timestamps above `now`: they come from another clock, and so may those of the
-    /// records.
+    /// Returns the bounds for views in which every record either was passed to [`Self::note`], or has an oracle
+    /// timestamp at or below `others_until`. A timestamp above `now` always requires a lookup: it does not come from
+    /// the oracle, so the existing records may not come from the oracle either.
     pub fn known(&self, others_until: Timestamp, now: Timestamp) -> KnownRecords<'_> {
         KnownRecords(Some(Known { noted: self, others_until, now }))
     }
 
-    /// The newest record that was noted for `key`, or for another key in its slot; zero if there is none.
+    /// The highest timestamp tracked for `key` or for another key in the same slot; zero if there is none.
     pub fn newest(&self, key: &Key) -> Timestamp {
         Timestamp(self.slot(key.as_encoded()).load(Ordering::Relaxed))
     }
@@ -68,10 +70,10 @@ impl NewestRecords {
 }
 
 impl KnownRecords<'_> {
-    /// No knowledge: every record has to be looked up.
+    /// Rules out nothing, so every record must be looked up.
     pub const NONE: Self = Self(None);
 
-    /// True if `key`, which is latched, may have a record at `from` or above.
+    /// True if `key` may have a write record at or above `from`. The caller must hold the key's latch.
     pub fn may_reach(&self, key: &Key, from: Timestamp) -> bool {
         self.0.is_none_or(|Known { noted, others_until, now }| {
             from <= others_until || from > now || noted.newest(key) >= from
@@ -84,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_records_that_were_noted_or_may_be_older_than_that_are_expected() {
+    fn lookups_are_skipped_only_above_all_known_records() {
         let (noted, key, other) = (NewestRecords::new(1 << 10), Key::encode(b"k"), Key::encode(b"other"));
         let mut batch = WriteBatch::new();
         batch.put(Cf::Write, &key.append_ts(Timestamp(20)), b"");

@@ -1,19 +1,19 @@
-//! Result of a command that writes: effects as data. The caller replicates the batch, and sends the reply only once
-//! that is applied.
+//! The result of a write command. The command itself writes nothing: the caller replicates the batch, and sends the
+//! reply only after the batch is applied.
 
 use nokv_engine::WriteBatch;
 
-/// A command's decision.
+/// The writes and the reply of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome<R> {
-    /// Writes, to be applied atomically; empty if there are none: then the reply can be sent at once.
+    /// The writes, to be applied atomically. If the batch is empty, the reply can be sent immediately.
     pub batch: WriteBatch,
     /// The reply.
     pub reply: R,
 }
 
 impl<R> Outcome<R> {
-    /// Nothing to write.
+    /// An outcome with an empty batch.
     pub fn unchanged(reply: R) -> Self {
         Self { batch: WriteBatch::new(), reply }
     }

@@ -1,70 +1,73 @@
-//! Point of a read: its timestamp, its isolation, and the locks that it ignores. Here is also the rule by which a lock
-//! stops it.
+//! The parameters of a read: its timestamp, its isolation level, and the locks that it may ignore. This module also
+//! decides whether a lock blocks a read.
 
 use nokv_engine::failpoint::{self, READ_THROUGH_LOCKS};
 
 use crate::{Key, KeyError, Lock, Reply, Result, Timestamp};
 
-/// Names of the bugs that the simulator plants in reads at [`Timestamp::MAX`].
+/// Failpoints with which the simulator injects bugs into reads at [`Timestamp::MAX`].
 pub mod failpoints {
-    /// The lock on a primary key does not stop them.
+    /// The read ignores a lock on a primary key.
     pub const NEWEST_PASSES_PRIMARY_LOCK: &str = "read the newest past a primary lock";
-    /// They do not wait for in-memory locks.
+    /// The read does not wait for in-memory locks.
     pub const NEWEST_PASSES_IN_MEMORY_LOCKS: &str = "read the newest past in-memory locks";
 }
 
-/// Treatment of transactions that have not finished.
+/// The isolation level of a read, which determines how it treats locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Isolation {
-    /// All that committed up to the version, nothing else; a lock that may yet commit below it stops the read.
+    /// Sees exactly the commits at or below the read timestamp. A lock that may still commit in that range blocks the
+    /// read.
     #[default]
     Snapshot,
-    /// The newest committed up to the version; locks are ignored.
+    /// Sees the newest commit at or below the read timestamp, and ignores locks.
     ReadCommitted,
 }
 
-/// The point at which a read takes place.
+/// The timestamp and isolation level of a read, and the locks that it need not wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadPoint {
-    /// Records up to this timestamp count, itself included. [`Timestamp::MAX`] is no moment: it asks for the newest of
-    /// each key by itself, and several keys read so need not fit together.
+    /// The read timestamp: commits at or below it are visible. [`Timestamp::MAX`] reads the newest version of each key
+    /// separately, so several keys read that way may not form a consistent snapshot.
     pub version: Timestamp,
-    /// Treatment of locks.
+    /// The isolation level.
     pub isolation: Isolation,
-    /// Transactions that the client knows as not committed below `version` (rolled back, or pushed past it): their
-    /// locks do not stop the read.
+    /// Start timestamps of transactions that the client knows to be rolled back or pushed past `version`. Their locks
+    /// do not block the read.
     pub bypass_locks: Vec<Timestamp>,
-    /// Transactions that the client knows as committed at or below `version`: reads of single keys take their values
-    /// from the locks. A scan stops at them as at any other.
+    /// Start timestamps of transactions that the client knows to be committed at or below `version`. A point read takes
+    /// the value from such a lock. A scan is still blocked by the lock.
     pub committed_locks: Vec<Timestamp>,
 }
 
 impl ReadPoint {
-    /// The snapshot at `version`.
+    /// A snapshot read at `version`.
     pub fn snapshot(version: Timestamp) -> Self {
         Self { version, ..Self::default() }
     }
 
-    /// True if locks matter to the read.
+    /// True if the read must check locks.
     pub(crate) fn respects_locks(&self) -> bool {
         self.isolation == Isolation::Snapshot
     }
 
-    /// True if `lock` has the value that this read sees: nothing newer can be committed while it is there.
-    pub(crate) fn takes_from(&self, lock: &Lock) -> bool {
+    /// True if the read must take its value from `lock`, whose transaction is known to be committed. No newer version
+    /// can be committed while the lock exists.
+    pub(crate) fn reads_value_from(&self, lock: &Lock) -> bool {
         lock.start_ts < self.version && lock.kind.changes_value() && self.committed_locks.contains(&lock.start_ts)
     }
 
-    /// Checks that `lock` on `key` does not stop this read.
+    /// Replies [`KeyError::Locked`] if `lock` on `key` blocks this read.
     ///
-    /// A lock stops a read if its transaction started up to the version, will change the key, and may commit at or
-    /// below the version. That it cannot is known from the primary's `min_commit_ts`, because the primary decides,
-    /// while a secondary's bound is only what its prewrite carried; where a transaction commits asynchronously, from
-    /// any lock's, because it commits at the largest of them.
+    /// A lock blocks a read if its transaction started at or below the read timestamp, changes the key, and may commit
+    /// at or below the read timestamp. A higher `min_commit_ts` rules that out in two cases: on the primary, because
+    /// the commit is decided there, and on any async-commit lock, because the transaction commits at the largest
+    /// `min_commit_ts` of its locks. On other secondaries, the field is only a copy from the prewrite request.
     ///
-    /// A read of the newest version stops even at a primary's lock: its transaction may have a commit timestamp
-    /// already, below those of writes that were acknowledged before the read began. Counters have no such order,
-    /// and a reader that went on to resolve their lock would find it expired by its own clock.
+    /// A read at [`Timestamp::MAX`] is blocked even by a primary lock: the transaction may already have a commit
+    /// timestamp below that of a write acknowledged before the read began. The exception is a start timestamp from a
+    /// client's own counter. Counters have no real-time order, and a reader that tried to resolve such a lock would
+    /// find it expired by the reader's clock.
     pub(crate) fn check_lock(&self, key: &Key, lock: &Lock) -> Result<Reply<()>> {
         if !self.respects_locks()
             || lock.start_ts > self.version

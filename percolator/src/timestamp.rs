@@ -1,10 +1,10 @@
-//! The cluster's logical time. Every transaction starts and commits at a timestamp of the one oracle;
-//! TinyKv clients may bring their own, so nothing here assumes that two transactions never share one.
+//! Timestamps, the cluster's logical time. Start and commit timestamps normally come from the timestamp oracle. TinyKV
+//! clients may supply their own, so this crate never assumes that a timestamp is unique to one transaction.
 
 use std::fmt;
 
-/// A hybrid timestamp: physical milliseconds since the Unix epoch in the high 46 bits, a logical counter in the
-/// low 18. Ordered as the number it is.
+/// A hybrid timestamp: physical milliseconds since the Unix epoch in the high 46 bits, and a logical counter in the low
+/// 18 bits. Timestamps compare as integers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub u64);
 
@@ -13,9 +13,9 @@ impl Timestamp {
     pub const LOGICAL_BITS: u32 = 18;
     /// The largest logical part.
     pub const LOGICAL_MAX: u64 = (1 << Self::LOGICAL_BITS) - 1;
-    /// Before every transaction; on the wire also "not given".
+    /// Lower than the timestamp of any transaction. In requests it also means "not set".
     pub const ZERO: Timestamp = Timestamp(0);
-    /// After every transaction: "the newest there is".
+    /// Higher than the timestamp of any transaction. A read at this timestamp returns the newest version.
     pub const MAX: Timestamp = Timestamp(u64::MAX);
 
     /// Composes a timestamp. Bits of `physical_ms` above 46 and of `logical` above 18 are cut off.
@@ -38,24 +38,24 @@ impl Timestamp {
         self.0 == 0
     }
 
-    /// True if its physical part is before the year 2000: a program has counted it, and no clock has allocated it.
+    /// True if the physical part is before the year 2000. Such a timestamp comes from a client's counter, not a clock.
     #[doc(hidden)]
     pub const fn is_counter(self) -> bool {
         self.physical_ms() < 946_684_800_000
     }
 
-    /// The next timestamp; [`Self::MAX`] stays.
+    /// The next timestamp, saturating at [`Self::MAX`].
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// This timestamp `ms` milliseconds later; [`Self::MAX`] at most.
+    /// The timestamp `ms` milliseconds later, saturating at [`Self::MAX`].
     pub const fn later(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1 << Self::LOGICAL_BITS)))
     }
 
-    /// True if a lock of this timestamp with `ttl_ms` has expired at `now`. Physical parts only: the logical part
-    /// counts events, not time. At [`Self::MAX`] every lock has.
+    /// True if a lock with this start timestamp and `ttl_ms` has expired at `now`. Only the physical parts are
+    /// compared. At [`Self::MAX`], every lock has expired.
     pub const fn ttl_over(self, ttl_ms: u64, now: Timestamp) -> bool {
         now.0 == u64::MAX || self.physical_ms().saturating_add(ttl_ms) <= now.physical_ms()
     }

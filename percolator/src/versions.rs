@@ -1,5 +1,5 @@
-//! The records of one key in `Cf::Write`, newest first, and two lookups in them: the value that a reader sees, and the
-//! outcome of a transaction. Both ask the engine's read cache first.
+//! Reads the write records of one key in `Cf::Write`, newest first. The two main lookups find the value that a reader
+//! sees and the outcome of a transaction. Both try the engine's read cache first.
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Change, Cursor, KeyRange, Lookup, ReadCache, ReadView};
@@ -7,9 +7,9 @@ use nokv_engine::{Cf, Change, Cursor, KeyRange, Lookup, ReadCache, ReadView};
 use crate::error::MISSING_VALUE;
 use crate::{Error, Key, Lock, LockKind, Result, Timestamp, WriteKind, WriteRecord};
 
-/// A walk over the records of one key from the newest to the oldest.
+/// A cursor over the write records of one key, from newest to oldest.
 pub(crate) struct Versions<'v, V: ReadView + 'v> {
-    /// `None`: there is known to be no record.
+    /// `None` if the read cache shows that there are no records in the range.
     cursor: Option<V::Cursor<'v>>,
     versioned_bytes: usize,
 }
@@ -28,7 +28,7 @@ impl<'v, V: ReadView> Versions<'v, V> {
         Self::between(view, key, Timestamp::MAX, until)
     }
 
-    /// The cursor is bounded, so that the engine need not look at other keys, or at what was collected below.
+    /// Bounds the cursor, so that the engine visits neither other keys nor the tombstones of older, collected versions.
     fn between(view: &'v V, key: &Key, from: Timestamp, until: Timestamp) -> Result<Self> {
         let (start, end) = bounds(key, from, until);
         let mut cursor = view.cursor(Cf::Write, KeyRange::new(&start, &end))?;
@@ -36,7 +36,7 @@ impl<'v, V: ReadView> Versions<'v, V> {
         Ok(Self { cursor: Some(cursor), versioned_bytes: start.len() })
     }
 
-    /// The record here and its timestamp, or `None` behind the oldest.
+    /// The current record and its timestamp, or `None` after the oldest record.
     pub(crate) fn record(&self) -> Result<Option<(Timestamp, WriteRecord<'_>)>> {
         let item = self.cursor.as_ref().and_then(Cursor::item);
         item.map(|(versioned, record)| decode(versioned, record, self.versioned_bytes)).transpose()
@@ -47,7 +47,7 @@ impl<'v, V: ReadView> Versions<'v, V> {
         Ok(self.cursor.as_mut().map_or(Ok(()), Cursor::next)?)
     }
 
-    /// Timestamp of the first record from here on that is no rollback mark.
+    /// The timestamp of the first record, at or after the current position, that is not a rollback record.
     pub(crate) fn first_commit(mut self) -> Result<Option<Timestamp>> {
         while let Some((at, record)) = self.record()? {
             if record.kind != WriteKind::Rollback {
@@ -59,14 +59,14 @@ impl<'v, V: ReadView> Versions<'v, V> {
     }
 }
 
-/// The range of the records of `key` from `from` down to `until`.
+/// The engine key range that holds the records of `key` from timestamp `from` down to `until`, inclusive.
 fn bounds(key: &Key, from: Timestamp, until: Timestamp) -> (Vec<u8>, Vec<u8>) {
     let mut end = key.append_ts(until);
     end.push(0);
     (key.append_ts(from), end)
 }
 
-/// A record and its timestamp. Its key must have `versioned_bytes`.
+/// Decodes a record and its timestamp. Its engine key must be exactly `versioned_bytes` long.
 fn decode<'r>(versioned: &[u8], record: &'r [u8], versioned_bytes: usize) -> Result<(Timestamp, WriteRecord<'r>)> {
     if versioned.len() != versioned_bytes {
         return Err(Error::Corrupt { what: "key of a write record" });
@@ -74,7 +74,8 @@ fn decode<'r>(versioned: &[u8], record: &'r [u8], versioned_bytes: usize) -> Res
     Ok((Key::split_ts(versioned)?.1, WriteRecord::decode(record)?))
 }
 
-/// Of the records of `key` at or below `from`: the highest timestamp (0 without one), and the first put or deletion.
+/// Searches the records of `key` at or below `from`. Returns the highest timestamp (0 if there is no record) and the
+/// newest put or deletion.
 fn first_change<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<(u64, Option<Change>)> {
     let (start, end) = bounds(key, from, Timestamp::ZERO);
     let mut newest_ts = 0;
@@ -94,7 +95,7 @@ fn first_change<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<(u6
 pub struct Found {
     /// The value; may be empty.
     pub value: Bytes,
-    /// Its commit timestamp; zero if it was taken from a lock, which has none.
+    /// The commit timestamp; zero if the value was read from a lock.
     pub commit_ts: Timestamp,
 }
 
@@ -114,7 +115,7 @@ pub(crate) fn find_change<V: ReadView>(view: &V, key: &Key, version: Timestamp) 
     Ok(first_change(view, key, version)?.1)
 }
 
-/// Value of `key` for a reader at `version`, without regard to locks.
+/// The value of `key` at `version`, ignoring locks.
 pub(crate) fn find_value<V: ReadView>(view: &V, key: &Key, version: Timestamp) -> Result<Option<Found>> {
     let Some(change) = find_change(view, key, version)? else { return Ok(None) };
     value_of(change, |commit_ts, start_ts| {
@@ -126,7 +127,8 @@ pub(crate) fn find_value<V: ReadView>(view: &V, key: &Key, version: Timestamp) -
     })
 }
 
-/// Value of `key` for a reader at `version` in a view taken now, without regard to locks, if `cache` has it.
+/// Looks up the value of `key` at `version` in `cache` alone, ignoring locks. A hit is what a view taken now would
+/// return. The outer `None` is a cache miss, and `Some(None)` means that the key has no value.
 pub fn cached_value(cache: &ReadCache, key: &Key, version: Timestamp) -> Option<Option<Found>> {
     let is_whole = |change: &Change| {
         let is_in_record = |record: WriteRecord<'_>| record.kind != WriteKind::Put || record.short_value.is_some();
@@ -136,7 +138,8 @@ pub fn cached_value(cache: &ReadCache, key: &Key, version: Timestamp) -> Option<
     value_of(change, |_, _| Err(MISSING_VALUE)).ok()
 }
 
-/// The value that `change` leaves. A large one that is not at hand is loaded by its commit and start timestamps.
+/// The value of a put, or `None` for a deletion. If the value is neither inline nor cached, calls `load` with the
+/// commit and start timestamps.
 fn value_of(change: Change, load: impl FnOnce(Timestamp, Timestamp) -> Result<Bytes>) -> Result<Option<Found>> {
     let (record, commit_ts) = (WriteRecord::decode(&change.record)?, Timestamp(change.commit_ts));
     let value = match (record.kind, record.short_value, change.large_value) {
@@ -148,8 +151,8 @@ fn value_of(change: Change, load: impl FnOnce(Timestamp, Timestamp) -> Result<By
     Ok(Some(Found { value, commit_ts }))
 }
 
-/// Timestamp of the newest commit of `key`, one that only locked it included; `None` if there is none. For a writer
-/// that chooses its timestamps after this check, and alone: [`Prewrite`](crate::Prewrite) does it for all others.
+/// The timestamp of the newest commit record of `key`, including records of kind `Lock`. This is the conflict check for
+/// a sole writer that chooses its timestamps afterwards. All other writers use [`Prewrite`](crate::Prewrite).
 ///
 /// # Errors
 /// See [`crate::Error`].
@@ -165,7 +168,7 @@ pub fn last_write<V: ReadView>(view: &V, key: &Key, version: Timestamp) -> Resul
     Ok(find_change(view, key, version)?.map(|change| Timestamp(change.commit_ts)))
 }
 
-/// Value of `key` once the transaction of its `lock` is committed.
+/// The value that `key` has after `lock` is committed.
 pub(crate) fn locked_value<V: ReadView>(view: &V, key: &Key, lock: Lock) -> Result<Option<Found>> {
     if lock.kind != LockKind::Put {
         return Ok(None);
@@ -177,26 +180,26 @@ pub(crate) fn locked_value<V: ReadView>(view: &V, key: &Key, lock: Lock) -> Resu
     Ok(Some(Found { value, commit_ts: Timestamp::ZERO }))
 }
 
-/// The large value at `versioned` (key and start timestamp), which a record refers to.
+/// Reads the value at `versioned` (key and start timestamp) from `Cf::Default`. A missing value is an error.
 pub(crate) fn large_value<V: ReadView>(view: &V, versioned: &[u8]) -> Result<Bytes> {
     view.get(Cf::Default, versioned)?.ok_or(MISSING_VALUE)
 }
 
-/// Outcome of one transaction by a key's records.
+/// The outcome of a transaction, according to the write records of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TxnRecord {
-    /// It committed.
+    /// The transaction committed at this timestamp.
     Committed(Timestamp),
-    /// It is rolled back for ever.
+    /// The transaction was rolled back.
     RolledBack,
-    /// No record.
+    /// The key has no record of the transaction.
     None,
 }
 
 /// Finds the outcome of the transaction `start_ts` on `key`.
 ///
-/// Its commit lies above `start_ts` and its rollback mark at it, so everything newer than `start_ts` is walked; for a
-/// transaction of now that is next to nothing.
+/// The commit record is above `start_ts` and the rollback record is at `start_ts`, so the search visits all records at
+/// or above `start_ts`. For a recent transaction there are very few.
 pub(crate) fn find_txn_record<V: ReadView>(view: &V, key: &Key, start_ts: Timestamp) -> Result<TxnRecord> {
     let mut versions = Versions::down_to(view, key, start_ts)?;
     while let Some((at, record)) = versions.record()? {

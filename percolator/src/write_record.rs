@@ -1,11 +1,11 @@
-//! The record in `Cf::Write` at (key, timestamp): a transaction's commit or rollback there.
+//! The write record in `Cf::Write`, stored under (key, timestamp). It records a transaction's commit or rollback.
 //!
 //! ```text
-//! head (0x10 | kind) · start_ts u64 big-endian · fields …
+//! header (0x10 | kind) · start_ts u64 big-endian · fields …
 //!   kind   1 Put, 2 Delete, 3 Lock, 4 Rollback
 //!   field  tag · length · content
 //!            1 short value   2 overlapped rollback (empty content)
-//!            3 is kept for a garbage-collection fence, 4 for the distance to the last change
+//!            3 is reserved for a garbage-collection fence, 4 for the distance to the last change
 //! ```
 
 use crate::field_codec::{FieldReader, head, put_field};
@@ -15,31 +15,33 @@ const WHAT: &str = "write record";
 const TAG_SHORT_VALUE: u8 = 1;
 const TAG_OVERLAPPED_ROLLBACK: u8 = 2;
 
-/// Change of the key.
+/// The kind of a write record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum WriteKind {
-    /// It got a value.
+    /// The transaction set the key's value.
     Put = 1,
-    /// It was removed.
+    /// The transaction deleted the key.
     Delete = 2,
-    /// No change; a transaction that had it locked committed. Readers skip it, later writers conflict with it.
+    /// The transaction locked the key and committed without changing it. Readers skip the record, but writers can
+    /// conflict with it.
     Lock = 3,
-    /// A rollback mark: the transaction that started at this record's timestamp is rolled back for ever. All others
-    /// skip it.
+    /// The transaction that started at this record's timestamp is permanently rolled back. Other transactions skip the
+    /// record.
     Rollback = 4,
 }
 
 /// A record of the `Write` column family, borrowed from its bytes.
 ///
-/// A commit lies at the transaction's commit timestamp, a rollback mark at its *start* timestamp. Where a client brings
-/// its own timestamps, both can fall on one: then the commit keeps the place and carries the mark as a flag, so that
-/// neither is lost.
+/// A commit record is stored at the transaction's commit timestamp, and a rollback record at its *start* timestamp. The
+/// two can collide if clients supply their own timestamps. In that case the commit record is kept, and
+/// `has_overlapped_rollback` records the rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteRecord<'a> {
     /// Kind of the record.
     pub kind: WriteKind,
-    /// The transaction that wrote this record; its large value is in `Cf::Default` at this timestamp.
+    /// The start timestamp of the transaction that wrote the record. A large value is in `Cf::Default` at this
+    /// timestamp.
     pub start_ts: Timestamp,
     /// A put's value, unless it is in `Cf::Default`; at most [`INLINE_VALUE_BYTES_MAX`] long.
     pub short_value: Option<&'a [u8]>,
@@ -48,17 +50,17 @@ pub struct WriteRecord<'a> {
 }
 
 impl<'a> WriteRecord<'a> {
-    /// A commit's record.
+    /// Creates a commit record.
     pub fn commit(kind: WriteKind, start_ts: Timestamp, short_value: Option<&'a [u8]>) -> Self {
         Self { kind, start_ts, short_value, has_overlapped_rollback: false }
     }
 
-    /// The rollback mark of the transaction `start_ts`, to lie at that timestamp.
+    /// Creates the rollback record of the transaction `start_ts`. It must be stored at `start_ts`.
     pub fn rollback_mark(start_ts: Timestamp) -> Self {
         Self { kind: WriteKind::Rollback, start_ts, short_value: None, has_overlapped_rollback: false }
     }
 
-    /// The record's bytes.
+    /// Encodes the write record.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(16 + self.short_value.map_or(0, <[u8]>::len));
         out.push(head(self.kind as u8));
@@ -72,10 +74,10 @@ impl<'a> WriteRecord<'a> {
         out
     }
 
-    /// Reads a record.
+    /// Decodes a write record.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] or [`Error::UnknownFormat`]; stop, as those say.
+    /// [`Error::Corrupt`] or [`Error::UnknownFormat`] if the record cannot be decoded.
     pub fn decode(record: &'a [u8]) -> Result<Self> {
         let mut reader = FieldReader::new(record, WHAT);
         let kind = match reader.head()? {
@@ -105,7 +107,7 @@ impl<'a> WriteRecord<'a> {
         Ok(decoded)
     }
 
-    /// True if this record, found at `at`, is the rollback mark of the transaction `start_ts`.
+    /// True if this record, stored at timestamp `at`, records the rollback of the transaction `start_ts`.
     pub fn rolls_back(&self, at: Timestamp, start_ts: Timestamp) -> bool {
         at == start_ts && (self.kind == WriteKind::Rollback || self.has_overlapped_rollback)
     }
@@ -123,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_stays() {
+    fn encoding_is_stable() {
         let mark = WriteRecord::rollback_mark(Timestamp(0x0102));
         assert_eq!(mark.encode(), [0x14, 0, 0, 0, 0, 0, 0, 1, 2]);
         let mut put = WriteRecord::commit(WriteKind::Put, Timestamp(7), Some(b"v"));
@@ -133,14 +135,14 @@ mod tests {
     }
 
     #[test]
-    fn the_read_cache_tells_changes_from_other_records() {
+    fn read_cache_recognizes_puts_and_deletes() {
         let kinds = [WriteKind::Put, WriteKind::Delete, WriteKind::Lock, WriteKind::Rollback];
         let is_change = |kind| nokv_engine::is_change(&WriteRecord::commit(kind, Timestamp(7), None).encode());
         assert_eq!(kinds.map(is_change), [true, true, false, false]);
     }
 
     #[test]
-    fn what_is_not_known_is_an_error() {
+    fn unknown_or_malformed_records_are_rejected() {
         let good = WriteRecord::rollback_mark(Timestamp(9)).encode();
         for (head, what) in [(0x04, WHAT), (0x24, WHAT), (0x10, "write record type"), (0x15, "write record type")] {
             let record = [&[head], &good[1..]].concat();
@@ -164,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_survive(
+        fn records_round_trip(
             kind in prop_oneof![
                 Just(WriteKind::Put), Just(WriteKind::Delete), Just(WriteKind::Lock), Just(WriteKind::Rollback)
             ],
@@ -183,7 +185,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(record in any::<Vec<u8>>()) {
+        fn decoding_arbitrary_bytes_never_panics(record in any::<Vec<u8>>()) {
             let _ = WriteRecord::decode(&record);
         }
     }

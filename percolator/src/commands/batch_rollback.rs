@@ -3,7 +3,7 @@
 
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{each_once, put_rollback_mark, roll_back_lock, user_key};
+use crate::effects::{put_rollback_mark, roll_back_lock, sorted_distinct, user_key};
 use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, KeyError, Outcome, Reply, Result, Timestamp};
@@ -26,7 +26,7 @@ impl BatchRollback {
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<Reply<()>>> {
         let mut batch = WriteBatch::new();
-        for key in each_once(&self.keys) {
+        for key in sorted_distinct(&self.keys) {
             if let Err(error) = roll_back_key(&mut batch, view, key, self.start_ts)? {
                 return Ok(Outcome::unchanged(Err(error)));
             }

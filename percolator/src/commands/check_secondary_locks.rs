@@ -3,7 +3,7 @@
 
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{each_once, put_rollback_mark, roll_back_lock};
+use crate::effects::{put_rollback_mark, roll_back_lock, sorted_distinct};
 use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, LockInfo, LockKind, Outcome, Result, Timestamp};
@@ -36,7 +36,7 @@ impl CheckSecondaryLocks {
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<SecondaryLocks>> {
         let mut locks: Vec<LockInfo> = Vec::with_capacity(self.keys.len());
-        for key in each_once(&self.keys) {
+        for key in sorted_distinct(&self.keys) {
             if let Some(own) = OwnLock::load(view, key, self.start_ts)? {
                 if own.lock.kind == LockKind::Pessimistic {
                     // Its prewrite has not come, and must not any more.

@@ -1,10 +1,10 @@
-//! The second phase: turns a transaction's locks into commit records. On the primary this is the moment at which the
-//! transaction happens.
+//! The second phase of two-phase commit: replaces a transaction's locks with commit records. The transaction is
+//! committed as soon as its primary key is committed.
 
 use nokv_engine::failpoint::{self, COMMIT_ANY_LOCK, COMMIT_ROLLED_BACK};
 use nokv_engine::{ReadView, WriteBatch};
 
-use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, load_lock, user_key};
+use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, load_lock, sorted_distinct, user_key};
 use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Key, KeyError, KnownRecords, LockKind, Outcome, Reply, Result, Timestamp};
@@ -12,17 +12,17 @@ use crate::{Key, KeyError, KnownRecords, LockKind, Outcome, Reply, Result, Times
 /// Commits a transaction on some of its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// The keys; none, or one twice, is fine.
+    /// The keys to commit. The list may be empty or contain duplicates.
     pub keys: Vec<Key>,
     /// The transaction.
     pub start_ts: Timestamp,
-    /// Commit timestamp; drawn after all its prewrites succeeded.
+    /// The commit timestamp, allocated after all prewrites of the transaction succeeded.
     pub commit_ts: Timestamp,
 }
 
 impl Commit {
-    /// Commits all keys or, if any cannot be, none; then the reply is the first such key's error. A key that has this
-    /// transaction's commit already is fine: the request came twice.
+    /// Commits all keys or none. If a key cannot be committed, the reply is the error of the first such key. A key that
+    /// this transaction has already committed counts as a success, so the request can be retried.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -30,7 +30,7 @@ impl Commit {
         self.execute_knowing(view, KnownRecords::NONE)
     }
 
-    /// As [`Commit::execute`], without lookups of records that are `known` not to exist.
+    /// Like [`Commit::execute`], but skips the lookups of records that `known` rules out.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -39,7 +39,7 @@ impl Commit {
             return Ok(Outcome::unchanged(Err(error)));
         }
         let mut batch = WriteBatch::new();
-        for key in each_once(&self.keys) {
+        for key in sorted_distinct(&self.keys) {
             if let Err(error) = self.commit_key(&mut batch, view, key, known)? {
                 return Ok(Outcome::unchanged(Err(error)));
             }
@@ -57,7 +57,7 @@ impl Commit {
         let any = if failpoint::is_on(COMMIT_ANY_LOCK) { load_lock(view, key)? } else { None };
         if let Some(own) = OwnLock::load(view, key, any.map_or(self.start_ts, |lock| lock.start_ts))? {
             if own.lock.kind == LockKind::Pessimistic && own.lock.is_on_primary(key) {
-                // Its values are not there yet.
+                // The primary has not been prewritten, so the transaction cannot commit.
                 return Ok(Err(KeyError::TxnLockNotFound { start_ts: self.start_ts, key: user_key(key)? }));
             }
             if let Err(error) = check_min_commit_ts(key, &own.lock, self.commit_ts)? {

@@ -1,38 +1,40 @@
 //! The second phase for a caller that chose its commit timestamp before it locked its keys. The transaction may have to
-//! commit later than that, so the caller's timestamp counts only at the primary, and all other keys follow.
+//! commit later, so the requested timestamp is only a lower bound. The actual commit timestamp is decided at the
+//! primary, and all other keys must use the same timestamp.
 
 use bytes::Bytes;
 use nokv_engine::ReadView;
 
-use crate::effects::{check_commit_ts, each_once};
+use crate::effects::{check_commit_ts, sorted_distinct};
 use crate::holders::OwnLock;
 use crate::versions::{TxnRecord, find_txn_record};
 use crate::{Commit, KnownRecords, Outcome, Reply, ResolveLock, Result, Timestamp};
 
-/// Commits keys at the one timestamp of their transaction, if these keys show which it is.
+/// Commits keys at their transaction's commit timestamp, if that timestamp can be determined from these keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitAtLeast {
-    /// The keys, and the timestamp that the caller asks for.
+    /// The keys and the requested commit timestamp.
     pub commit: Commit,
-    /// A key without a lock is skipped, as by [`ResolveLock`].
+    /// If true, keys without a lock are skipped, as in [`ResolveLock`].
     pub resolves: bool,
-    /// The primary commits at its lock's `min_commit_ts` if that is higher, but not above this. Then it is refused.
+    /// The limit up to which the commit timestamp is raised to the primary lock's `min_commit_ts`. If `min_commit_ts`
+    /// exceeds both this limit and the requested timestamp, the commit is rejected.
     pub raise_max: Timestamp,
-    /// The primary is known to be committed at the timestamp of `commit`.
+    /// True if the primary is known to be committed at `commit.commit_ts`.
     pub is_decided: bool,
 }
 
-/// How far a [`CommitAtLeast`] has come.
+/// The result of a [`CommitAtLeast`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Committing {
     /// The keys are committed at this timestamp.
     Done(Timestamp),
-    /// Nothing is written: only this primary (a user key) knows the timestamp.
+    /// Nothing was written. The caller must get the commit timestamp from this primary (a user key).
     AskPrimary(Bytes),
 }
 
 impl CommitAtLeast {
-    /// Commits all keys or none, with the refusals of [`Commit`].
+    /// Commits all keys or none. Replies with the same key errors as [`Commit`].
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -60,7 +62,7 @@ impl CommitAtLeast {
         if self.is_decided {
             return Ok(found);
         }
-        for key in each_once(keys) {
+        for key in sorted_distinct(keys) {
             match OwnLock::load(view, key, start_ts)?.map(|own| own.lock) {
                 Some(lock) if !lock.is_on_primary(key) => found = Committing::AskPrimary(lock.primary),
                 Some(lock) if lock.min_commit_ts <= self.raise_max => {

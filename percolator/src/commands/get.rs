@@ -1,5 +1,5 @@
-//! Reads one key at a point in time: one look at the lock and one into the read cache. A key that is not there takes
-//! a bounded seek among the records, and one more read if the value is large.
+//! Reads one key at a timestamp. A read checks the key's lock and then the read cache. A cache miss costs a bounded
+//! seek in `Cf::Write`, and one more lookup if the value is stored in `Cf::Default`.
 
 use nokv_engine::ReadView;
 
@@ -12,14 +12,14 @@ use crate::{Found, Key, ReadPoint, Reply, Result};
 pub struct Get {
     /// The key.
     pub key: Key,
-    /// The point in time.
+    /// The timestamp and isolation level of the read.
     pub read: ReadPoint,
 }
 
 impl Get {
-    /// The value and its commit timestamp; `None` if the key has none.
+    /// Returns the value and its commit timestamp, or `None` if the key has no value.
     ///
-    /// Replies [`KeyError::Locked`](crate::KeyError::Locked) if an unfinished transaction may yet change what is seen.
+    /// Replies [`KeyError::Locked`](crate::KeyError::Locked) if an unfinished transaction may still change the result.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -32,7 +32,7 @@ pub(crate) fn read_key<V: ReadView>(view: &V, key: &Key, read: &ReadPoint) -> Re
     if read.respects_locks()
         && let Some(lock) = load_lock(view, key)?
     {
-        if read.takes_from(&lock) {
+        if read.reads_value_from(&lock) {
             return Ok(Ok(locked_value(view, key, lock)?));
         }
         if let Err(error) = read.check_lock(key, &lock)? {

@@ -1,5 +1,6 @@
-//! The commands, one file each. A read takes a view and returns a reply; a write takes a view and returns an
-//! [`Outcome`](crate::Outcome): a batch to replicate, and the reply to send once that is applied.
+//! The transaction commands, one per file. A read command takes a view and returns a reply. A write command takes a
+//! view and returns an [`Outcome`](crate::Outcome): a batch to replicate, and the reply to send after the batch is
+//! applied.
 //!
 //! | file | what |
 //! | --- | --- |

@@ -1,6 +1,6 @@
-//! The first phase: locks every key for the transaction and writes its values, if no other transaction conflicts.
-//! Percolator's paper, section 2.2; refusals as TiKV's, with TinyKV's stricter rule that a commit *at* the start
-//! timestamp conflicts too.
+//! The first phase of two-phase commit: locks every key and writes its value, unless another transaction conflicts. See
+//! section 2.2 of the Percolator paper. The key errors are TiKV's. As in TinyKV, a commit exactly *at* the start
+//! timestamp is also a conflict.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +20,17 @@ use crate::{
     WriteRecord,
 };
 
-/// Size of the errors at which the check of further keys ends: each error may name a long primary, and a client that
-/// has dealt with these asks again.
+/// A prewrite stops checking keys when its errors exceed this size, because each error may contain a long primary key.
+/// The client resolves the reported conflicts and retries.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// Locks keys for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prewrite {
-    /// Mutations, in the client's order: where a key comes twice, the later one wins, or the only write. A check
-    /// for absence applies in any case.
+    /// The mutations, in request order. If a key appears more than once, its last mutation wins, except that a `Lock`
+    /// never replaces a write. A `CheckNotExists` is always checked.
     pub mutations: Vec<Mutation>,
-    /// The user key that decides the transaction.
+    /// The transaction's primary key (a user key).
     pub primary: Bytes,
     /// The transaction.
     pub start_ts: Timestamp,
@@ -38,66 +38,71 @@ pub struct Prewrite {
     pub ttl_ms: u64,
     /// Number of the transaction's keys in this region, as a hint to resolvers; 0 = unknown.
     pub txn_size: u64,
-    /// In two phases: not zero = the client agrees to commit at this timestamp or later and to be pushed further by
-    /// readers (it handles [`KeyError::CommitTsExpired`]); zero = readers have to wait for it. Otherwise: the bound
-    /// that [`crate::InMemoryLocks::lock_in_memory`] chose.
+    /// The lower bound of the commit timestamp.
+    ///
+    /// In two-phase commit, a nonzero value means that readers may push the bound further, and that the client handles
+    /// [`KeyError::CommitTsExpired`]. Zero means that readers must wait for the transaction. In async and one-phase
+    /// commit, this is the value that [`crate::InMemoryLocks::lock_in_memory`] returned.
     pub min_commit_ts: Timestamp,
-    /// Pessimistic transactions: the newest timestamp with which they locked a key; zero for others. They commit later.
+    /// The newest timestamp at which a pessimistic transaction locked a key; zero for an optimistic transaction. The
+    /// commit timestamp must be greater.
     pub for_update_ts: Timestamp,
     /// Commit protocol of the transaction.
     pub commit_by: CommitBy,
-    /// Strictness of the check of the mutations' assertions.
+    /// How strictly the assertions of the mutations are checked.
     pub assertion_level: AssertionLevel,
 }
 
-/// The `for_update_ts` with which the client believes each of these keys to be locked. A pessimistic lock with another
-/// one was lost and then granted again to a delayed request, so the client has not seen the key's newest value.
+/// The `for_update_ts` that the client expects in the pessimistic lock of each key. A different value means that the
+/// lock was lost and then acquired again by a delayed request, so the client may not have seen the newest value.
 pub type LockConstraints = BTreeMap<Key, Timestamp>;
 
 /// Commit protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CommitBy {
-    /// A second request commits, with a timestamp that is drawn after all its prewrites.
+    /// Two-phase commit: a second request commits, at a timestamp allocated after all prewrites.
     #[default]
     TwoPhases,
-    /// Async commit: it is committed as soon as all its keys are locked, at the largest of their bounds.
+    /// Async commit: the transaction is committed as soon as all its keys are locked. The commit timestamp is the
+    /// largest `min_commit_ts` of the locks.
     Async {
-        /// All its keys but the primary, if that is among the mutations (user keys).
+        /// All user keys of the transaction except the primary. Used only if the primary is among the mutations.
         secondaries: Vec<Bytes>,
     },
-    /// One-phase commit by this prewrite, which has all its keys: records are written in place of locks, at the bound.
-    /// If one of them is locked by the transaction already, an earlier try went otherwise, and this one follows it: two
-    /// phases.
+    /// One-phase commit: this prewrite contains all keys, and writes commit records at `min_commit_ts` instead of
+    /// locks. If an earlier attempt has already prewritten one of the keys, the prewrite falls back to two-phase
+    /// commit.
     OnePhase,
 }
 
-/// The longest values that a prewrite keeps within its records. Each saves an insert, and a lookup for its readers.
+/// Size limits for values that a prewrite stores inline, in the lock or write record. An inline value saves one write
+/// to `Cf::Default`, and one lookup per read.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InlineValues {
     one_phase_bytes: usize,
-    /// The value of a lock is replicated again with its commit, and locks are kept in memory. So this limit is lower,
-    /// and does not apply to two-phase commits, which may have any number of keys.
+    /// This limit is lower because locks are kept in memory, and a value in a lock is replicated again at commit. It
+    /// does not apply to two-phase commits, which may have any number of keys.
     async_commit_bytes: usize,
 }
 
 impl InlineValues {
-    /// What every release can read.
+    /// The limits for records that every release can read.
     pub const SHORT: Self = Self { one_phase_bytes: SHORT_VALUE_BYTES_MAX, async_commit_bytes: SHORT_VALUE_BYTES_MAX };
-    /// What releases from 0.4 on can read.
+    /// The limits for records that only release 0.4 and later can read.
     pub const LONG: Self = Self { one_phase_bytes: INLINE_VALUE_BYTES_MAX, async_commit_bytes: 512 };
 }
 
 /// Result of a prewrite.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrewriteReply {
-    /// One error for each conflicting key, or for each of the oldest holders of its shared locks; in key order, but for
-    /// those behind a megabyte of errors. If there is any, nothing has been written.
+    /// The errors in key order: one per conflicting key or, for a shared lock, one for each of its oldest holders. The
+    /// list is truncated after about 1 MiB. If there is any error, nothing was written.
     pub errors: Vec<KeyError>,
-    /// Bound of all these locks, if all of them are of async commit; else zero: commit in two phases.
+    /// The largest `min_commit_ts` of the locks, if all of them use async commit. Otherwise zero, and the client must
+    /// use two-phase commit.
     pub min_commit_ts: Timestamp,
-    /// Commit timestamp, if the transaction is committed by this command or before; zero = it is not, or not on these
-    /// keys.
+    /// The commit timestamp, if this request or an earlier one committed the transaction on these keys; otherwise zero.
     pub commit_ts: Timestamp,
 }
 
@@ -107,14 +112,15 @@ impl Prewrite {
         self.mutations.iter().map(|mutation| &mutation.key)
     }
 
-    /// True if it has mutations, and none of them leaves a lock.
+    /// True if the prewrite has at least one mutation, and all its mutations are `CheckNotExists`, which writes no
+    /// lock.
     pub fn only_checks(&self) -> bool {
         let checks = |mutation: &Mutation| mutation.op == MutationOp::CheckNotExists;
         self.mutations.iter().any(checks) && self.last_of_each_key().into_iter().all(checks)
     }
 
-    /// Writes all locks or, if any key conflicts, none. This very transaction's own lock or commit is fine and left
-    /// alone: the request came twice. With another value it is a write conflict.
+    /// Writes all locks, or none if any key conflicts. A key that this transaction has already prewritten or committed
+    /// is left unchanged, so the request can be retried. A retry with a different value is a write conflict.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -122,7 +128,7 @@ impl Prewrite {
         self.execute_knowing(view, KnownRecords::NONE)
     }
 
-    /// As [`Prewrite::execute`], without lookups of records that are `known` not to exist.
+    /// Like [`Prewrite::execute`], but skips the lookups of records that `known` rules out.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -130,8 +136,8 @@ impl Prewrite {
         self.execute_constrained(view, known, &LockConstraints::new())
     }
 
-    /// As [`Prewrite::execute_knowing`]. Replies [`KeyError::PessimisticLockNotFound`] for each pessimistic lock that
-    /// violates `constraints`.
+    /// Like [`Prewrite::execute_knowing`], but replies [`KeyError::PessimisticLockNotFound`] for each pessimistic lock
+    /// that violates `constraints`.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -144,7 +150,7 @@ impl Prewrite {
         self.execute_inlining(view, known, constraints, InlineValues::SHORT)
     }
 
-    /// As [`Prewrite::execute_constrained`], with other limits for the values within records.
+    /// Like [`Prewrite::execute_constrained`], but with the given size limits for inline values.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -159,7 +165,8 @@ impl Prewrite {
         self.execute_after_copy(view, known, constraints, inline, Timestamp::ZERO)
     }
 
-    /// As [`Prewrite::execute_inlining`]. Its new exclusive locks record `copied_ts`.
+    /// Like [`Prewrite::execute_inlining`], but stores `copied_ts` in each new exclusive lock (see
+    /// [`Holders::copied_ts`]).
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -194,7 +201,7 @@ impl Prewrite {
         Ok(self.write(&findings, inline, copied_ts))
     }
 
-    /// The writes for keys that were all found without a conflict.
+    /// Builds the batch and the reply after all keys have passed their checks.
     fn write(
         &self,
         findings: &[(&Mutation, Finding)],
@@ -202,15 +209,17 @@ impl Prewrite {
         copied_ts: Timestamp,
     ) -> Outcome<PrewriteReply> {
         let (mut batch, mut reply) = (WriteBatch::new(), PrewriteReply::default());
-        // A bound beyond the one that was chosen may have been promised to readers: then it takes two phases.
+        // Readers may have pushed a pessimistic lock's `min_commit_ts` above the timestamp chosen for one-phase commit.
+        // In that case the prewrite falls back to two-phase commit.
         let is_free = |finding: &Finding| match finding {
             Finding::Free { held, .. } => held.as_ref().is_none_or(|held| held.min_commit_ts <= self.bound()),
             Finding::Shared { .. } | Finding::Locked(_) | Finding::Committed(_) => false,
         };
-        let at_once = self.commit_by == CommitBy::OnePhase && findings.iter().all(|(_, finding)| is_free(finding));
-        // What counts is what the locks say: an earlier try may have been granted what this one does not ask for.
+        let is_one_phase = self.commit_by == CommitBy::OnePhase && findings.iter().all(|(_, finding)| is_free(finding));
+        // The locks determine the protocol, not this request: an earlier attempt may have used a different protocol.
         let mut is_async = true;
-        // Other clients compute the commit timestamp from the locks alone. The owner must arrive at the same one.
+        // Other clients compute the commit timestamp from the locks alone, and the owner must get the same result. So
+        // keys that are only checked do not affect the reply, unless the request has no other keys.
         let checks_count = self.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS);
         for (mutation, finding) in findings {
             match finding {
@@ -224,16 +233,16 @@ impl Prewrite {
                     let lock = self.lock(LockKind::Lock, None, Some(held));
                     others.clone().write_with(&mut batch, &mutation.key, lock);
                 }
-                Finding::Free { mark_at_bound, held } if at_once => {
+                Finding::Free { has_rollback, held } if is_one_phase => {
                     if held.is_some() {
                         batch.delete(Cf::Lock, mutation.key.as_encoded());
                     }
-                    self.commit_now(&mut batch, mutation, *mark_at_bound, inline);
+                    self.write_commit(&mut batch, mutation, *has_rollback, inline);
                 }
                 Finding::Free { .. } if mutation.op == MutationOp::CheckNotExists && !checks_count => {}
                 Finding::Free { held, .. } => {
                     is_async &= matches!(self.commit_by, CommitBy::Async { .. });
-                    self.claim(&mut batch, mutation, held.as_ref(), inline, copied_ts);
+                    self.write_lock(&mut batch, mutation, held.as_ref(), inline, copied_ts);
                     let promised = held.as_ref().map_or(Timestamp::ZERO, |held| held.min_commit_ts);
                     reply.min_commit_ts = reply.min_commit_ts.max(self.bound()).max(promised);
                 }
@@ -242,24 +251,25 @@ impl Prewrite {
         if !is_async {
             reply.min_commit_ts = Timestamp::ZERO;
         }
-        if at_once {
+        if is_one_phase {
             reply.commit_ts = self.bound();
         }
         Outcome { batch, reply }
     }
 
-    /// The batch that commits the transaction, and its commit timestamp, if nothing was ever written to its keys: that
-    /// is the caller's to know. They stand in order, each once.
+    /// Returns the batch that commits the transaction, and the commit timestamp, without checking for conflicts. The
+    /// caller must ensure that the keys have never been written, are sorted, and contain no duplicates.
     pub fn commit_where_nothing_is(&self) -> (WriteBatch, Timestamp) {
         let mut batch = WriteBatch::new();
         for mutation in &self.mutations {
-            self.commit_now(&mut batch, mutation, false, InlineValues::SHORT);
+            self.write_commit(&mut batch, mutation, false, InlineValues::SHORT);
         }
         (batch, self.bound())
     }
 
-    /// Reply once the safe point lies above its start. Records that it depends on may be gone, so it locks nothing any
-    /// more; but an earlier try that committed is reported, if that can still be seen.
+    /// Returns the reply for a prewrite whose `start_ts` is below the safe point. Garbage collection may have removed
+    /// records that the conflict check needs, so the prewrite is rejected. If a commit record of an earlier attempt
+    /// still exists, the reply reports that commit instead.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -273,15 +283,15 @@ impl Prewrite {
         Ok(PrewriteReply { errors: vec![error], ..PrewriteReply::default() })
     }
 
-    /// The earliest timestamp at which the transaction can commit: a bound at or below the start has no effect.
+    /// The earliest possible commit timestamp: at least `min_commit_ts`, and above `start_ts` and `for_update_ts`.
     fn bound(&self) -> Timestamp {
         self.min_commit_ts.max(self.start_ts.max(self.for_update_ts).next())
     }
 
     fn last_of_each_key(&self) -> Vec<&Mutation> {
         let mut mutations: Vec<&Mutation> = self.mutations.iter().rev().collect();
-        // Stable, so that of one key's mutations the last of the request comes first, and stays. Only a write
-        // replaces a write, and a check stays beside it.
+        // The list is reversed and the sort is stable, so `dedup_by` keeps the last mutation of each key. A `Lock`
+        // sorts after the writes, so it never replaces a write. A `CheckNotExists` is kept in addition.
         let checks = |mutation: &Mutation| mutation.op == MutationOp::CheckNotExists;
         let keeps_writes = !failpoint::is_on(REPLACE_WRITE_BY_LOCK);
         mutations.sort_by_key(|it| (&it.key, checks(it), it.op == MutationOp::Lock && keeps_writes));
@@ -311,7 +321,7 @@ impl Prewrite {
         let was_shared = others.are_shared();
         let shares = was_shared && mutation.op == MutationOp::Lock && *key != Key::encode(&self.primary);
         if let Some(other) = others.locks().first().filter(|_| !shares && !failpoint::is_on(OVERLOOK_OTHER_HOLDERS)) {
-            // A prewrite does not wait for an upgrade: no deadlock among two such holders would be detected.
+            // A prewrite does not wait to upgrade a shared lock: a deadlock between two upgrades would not be detected.
             return self.check_other_lock(view, mutation, other);
         }
         let finding = self.check_records(view, mutation, known, held, was_shared && !shares)?;
@@ -321,7 +331,7 @@ impl Prewrite {
         }))
     }
 
-    /// Checks the records of a key that no other transaction's lock keeps from this one.
+    /// Checks the write records of a key on which no other transaction holds a conflicting lock.
     fn check_records<V: ReadView>(
         &self,
         view: &V,
@@ -332,33 +342,33 @@ impl Prewrite {
     ) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         let is_unchecked = mutation.guard == KeyGuard::OtherKey && failpoint::is_on(REPEAT_BLIND_WRITES);
-        if is_unchecked || !self.asks_for_value(mutation) && !known.may_reach(key, self.start_ts) {
-            return Ok(Ok(Finding::Free { mark_at_bound: false, held }));
+        if is_unchecked || !self.needs_existence_check(mutation) && !known.may_reach(key, self.start_ts) {
+            return Ok(Ok(Finding::Free { has_rollback: false, held }));
         }
         let mut versions = Versions::down_to(view, key, self.start_ts)?;
         let mut conflict = None;
-        let mut mark_at_bound = false;
+        let mut has_rollback = false;
         while let Some((at, record)) = versions.record()? {
             if record.commits(self.start_ts) {
-                return self.check_repetition(view, mutation, at);
+                return self.check_own_commit(view, mutation, at);
             }
             if record.rolls_back(at, self.start_ts) {
                 return Ok(Err(self.rolled_back(key)?));
             }
-            // Another transaction's rollback mark changed nothing and stands in nobody's way.
+            // Another transaction's rollback record is not a conflict, because it changed nothing.
             if record.kind != WriteKind::Rollback {
                 conflict.get_or_insert((at, record.start_ts));
             }
-            mark_at_bound |= at == self.bound();
+            has_rollback |= at == self.bound();
             versions.older()?;
         }
         let counts = |at: Timestamp| match mutation.guard {
-            // Also under a leftover pessimistic lock: the client did not read the key when it took that.
+            // This holds even under a leftover pessimistic lock: the client did not read the key when it took the lock.
             KeyGuard::Prewrite => true,
             KeyGuard::PessimisticLock if !is_upgrade => held.is_none(),
             KeyGuard::OtherKey if failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) => false,
-            // A commit timestamp that is chosen here must lie above the key's newest commit. Other holders of a shared
-            // lock may have committed since it was taken.
+            // A commit timestamp that the store chooses must be above the key's newest commit. Other holders of a
+            // shared lock may have committed after the lock was acquired.
             KeyGuard::PessimisticLock | KeyGuard::OtherKey => {
                 self.commit_by != CommitBy::TwoPhases && at >= self.bound()
             }
@@ -369,13 +379,13 @@ impl Prewrite {
             }
             return Ok(Err(self.conflict(key, at, by, ConflictReason::Optimistic)?));
         }
-        // After a conflict, what is there now was committed after the start.
+        // If a newer commit was tolerated above, check the newest value instead of the value before `start_ts`.
         let version = if conflict.is_some() { Timestamp::MAX } else { Timestamp(self.start_ts.0.saturating_sub(1)) };
-        Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { mark_at_bound, held }))
+        Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { has_rollback, held }))
     }
 
-    /// Checks a key that was committed `at` with this start timestamp.
-    fn check_repetition<V: ReadView>(&self, view: &V, mutation: &Mutation, at: Timestamp) -> Result<Reply<Finding>> {
+    /// Checks a key that a transaction with the same `start_ts` has already committed, at timestamp `at`.
+    fn check_own_commit<V: ReadView>(&self, view: &V, mutation: &Mutation, at: Timestamp) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         let Some(record) = view.get(Cf::Write, &key.append_ts(at))? else { return Ok(Ok(Finding::Committed(at))) };
         let WriteRecord { kind, short_value, .. } = WriteRecord::decode(&record)?;
@@ -386,7 +396,7 @@ impl Prewrite {
         Ok(Ok(Finding::Committed(at)))
     }
 
-    /// Checks a key that was prewritten with this start timestamp.
+    /// Checks a key that a transaction with the same `start_ts` has already prewritten.
     fn check_own_lock<V: ReadView>(&self, view: &V, mutation: &Mutation, lock: Lock) -> Result<Reply<Finding>> {
         let is_put = lock.kind == LockKind::Put;
         if lock.kind.changes_value() && self.differs(view, mutation, is_put, lock.short_value.as_deref())? {
@@ -395,8 +405,9 @@ impl Prewrite {
         Ok(Ok(Finding::Locked(lock)))
     }
 
-    /// True if the key has another put or deletion with this start timestamp: the program has used that twice. A mere
-    /// lock cannot be compared, because a range deletion turns any write into one.
+    /// True if `mutation` differs from the put or deletion that is already stored for this `start_ts`, which means that
+    /// the client has reused the timestamp. Records of kind `Lock` are not compared, because a range deletion converts
+    /// any write to that kind.
     fn differs<V: ReadView>(&self, view: &V, mutation: &Mutation, is_put: bool, short: Option<&[u8]>) -> Result<bool> {
         Ok(match (mutation.op.value(), short) {
             _ if failpoint::is_on(OVERLOOK_OTHER_VALUE) => false,
@@ -413,14 +424,14 @@ impl Prewrite {
     fn check_other_lock<V: ReadView>(&self, view: &V, mutation: &Mutation, lock: &Lock) -> Result<Reply<Finding>> {
         let key = &mutation.key;
         Ok(match find_txn_record(view, key, self.start_ts)? {
-            TxnRecord::Committed(at) => self.check_repetition(view, mutation, at)?,
+            TxnRecord::Committed(at) => self.check_own_commit(view, mutation, at)?,
             TxnRecord::RolledBack => Err(self.rolled_back(key)?),
             TxnRecord::None if mutation.guard == KeyGuard::PessimisticLock => Err(self.lock_lost(key)?),
             TxnRecord::None => Err(KeyError::Locked(lock.info(key)?)),
         })
     }
 
-    /// `error`, and if it is a shared lock, one for each further holder that is reported.
+    /// Expands a `Locked` error for a shared lock into one error per reported holder. Other errors are unchanged.
     fn for_each_holder<V: ReadView>(&self, view: &V, key: &Key, error: KeyError) -> Result<Vec<KeyError>> {
         if !matches!(&error, KeyError::Locked(lock) if !lock.kind.changes_value()) {
             return Ok(vec![error]);
@@ -428,19 +439,19 @@ impl Prewrite {
         Ok(Holders::load(view, key)?.in_the_way(key, self.start_ts)?.into_iter().map(KeyError::Locked).collect())
     }
 
-    /// True if the mutation depends on the value before this transaction.
-    fn asks_for_value(&self, mutation: &Mutation) -> bool {
+    /// True if the mutation requires a check of whether the key exists.
+    fn needs_existence_check(&self, mutation: &Mutation) -> bool {
         let asserts = self.assertion_level != AssertionLevel::Off && mutation.assertion != Assertion::None;
         asserts || mutation.op.wants_absence()
     }
 
-    /// Checks the value before this transaction, that at `version`, if the mutation depends on it.
+    /// Checks whether the key exists at `version`, if the mutation's operation or assertion requires that check.
     fn check_existence<V: ReadView>(&self, view: &V, mutation: &Mutation, version: Timestamp) -> Result<Reply<()>> {
         let asserts = match self.assertion_level {
             _ if mutation.assertion == Assertion::None => false,
             AssertionLevel::Off => false,
             AssertionLevel::Strict => true,
-            // At hand only if the newest record shows it.
+            // Skip the assertion if the newest record does not show whether the key exists.
             AssertionLevel::Fast => {
                 let newest = Versions::of(view, &mutation.key, version)?.record()?.map(|(_, record)| record.kind);
                 !matches!(newest, Some(WriteKind::Lock | WriteKind::Rollback))
@@ -477,8 +488,8 @@ impl Prewrite {
         Ok(Ok(()))
     }
 
-    /// Writes the exclusive lock, in place of the pessimistic one that is `held`, if there is one.
-    fn claim(
+    /// Writes the exclusive lock, which replaces the pessimistic lock `held`, if any.
+    fn write_lock(
         &self,
         batch: &mut WriteBatch,
         mutation: &Mutation,
@@ -498,12 +509,12 @@ impl Prewrite {
             CommitBy::TwoPhases | CommitBy::OnePhase => None,
         };
         let bytes_max = if async_commit.is_some() { inline.async_commit_bytes } else { SHORT_VALUE_BYTES_MAX };
-        let short_value = self.lay_down(batch, mutation, bytes_max).cloned();
+        let short_value = self.store_value(batch, mutation, bytes_max).cloned();
         let lock = Lock { short_value, ..self.lock(kind, async_commit, held) };
         batch.put(Cf::Lock, mutation.key.as_encoded(), &exclusive_record(&lock, copied_ts));
     }
 
-    /// A lock without a value. What the one that is `held` promised holds on.
+    /// Builds a lock without a value. Its TTL and `min_commit_ts` are at least those of the pessimistic lock `held`.
     fn lock(&self, kind: LockKind, async_commit: Option<Vec<Bytes>>, held: Option<&Lock>) -> Lock {
         let promised = held.map_or(Timestamp::ZERO, |held| held.min_commit_ts);
         let takes_pushes = async_commit.is_some() || !self.min_commit_ts.max(promised).is_zero();
@@ -520,8 +531,8 @@ impl Prewrite {
         }
     }
 
-    /// Writes the commit record of a key that never had a lock.
-    fn commit_now(&self, batch: &mut WriteBatch, mutation: &Mutation, mark_at_bound: bool, inline: InlineValues) {
+    /// Writes the commit record of a one-phase commit.
+    fn write_commit(&self, batch: &mut WriteBatch, mutation: &Mutation, has_rollback: bool, inline: InlineValues) {
         let kind = match mutation.op {
             MutationOp::Put(_) | MutationOp::Insert(_) => WriteKind::Put,
             MutationOp::Delete => WriteKind::Delete,
@@ -529,14 +540,14 @@ impl Prewrite {
             MutationOp::CheckNotExists => return,
         };
         assert!(self.bound() > self.start_ts, "a transaction commits later than it begins, at {}", self.start_ts);
-        let short_value = self.lay_down(batch, mutation, inline.one_phase_bytes).map(|value| &value[..]);
+        let short_value = self.store_value(batch, mutation, inline.one_phase_bytes).map(|value| &value[..]);
         let mut record = WriteRecord::commit(kind, self.start_ts, short_value);
-        record.has_overlapped_rollback = mark_at_bound;
+        record.has_overlapped_rollback = has_rollback;
         batch.put(Cf::Write, &mutation.key.append_ts(self.bound()), &record.encode());
     }
 
-    /// Writes the value if it is longer than `bytes_max`, else returns it for the record.
-    fn lay_down<'m>(&self, batch: &mut WriteBatch, mutation: &'m Mutation, bytes_max: usize) -> Option<&'m Bytes> {
+    /// Returns the value if it fits inline in `bytes_max`. Otherwise writes it to `Cf::Default` and returns `None`.
+    fn store_value<'m>(&self, batch: &mut WriteBatch, mutation: &'m Mutation, bytes_max: usize) -> Option<&'m Bytes> {
         let value = mutation.op.value()?;
         if value.len() <= bytes_max {
             return Some(value);
@@ -565,19 +576,19 @@ impl Prewrite {
     }
 }
 
-/// State of a key whose mutation is not refused.
+/// The state of a key that has passed the checks.
 enum Finding {
-    /// The key has this transaction's lock already.
+    /// This transaction has already prewritten the key.
     Locked(Lock),
-    /// The key has this transaction's commit already.
+    /// This transaction has already committed the key.
     Committed(Timestamp),
-    /// No conflict, and the lock that is `held` stays shared with `others`. The transaction commits in two phases: a
-    /// store could choose the same commit timestamp for two holders.
+    /// No conflict, and the lock `held` remains shared with `others`. The transaction must use two-phase commit,
+    /// because the store could otherwise choose the same commit timestamp for two holders.
     Shared { held: Lock, others: Holders },
     /// No conflict.
     Free {
-        /// True if another transaction's rollback mark lies at the timestamp of this one's record in one phase.
-        mark_at_bound: bool,
+        /// True if another transaction's rollback record is at the timestamp that a one-phase commit would use.
+        has_rollback: bool,
         /// This transaction's pessimistic lock.
         held: Option<Lock>,
     },

@@ -7,7 +7,7 @@
 
 use nokv_engine::{KeyRange, ReadView, WriteBatch};
 
-use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, each_once, roll_back_lock};
+use crate::effects::{check_commit_ts, check_min_commit_ts, commit_lock, roll_back_lock, sorted_distinct};
 use crate::holders::OwnLock;
 use crate::lock_walk::LockWalk;
 use crate::{Key, KeyError, KnownRecords, Outcome, Reply, Result, Timestamp};
@@ -85,7 +85,7 @@ impl ResolveLock {
             return Ok(Outcome::unchanged(Err(error)));
         }
         let mut batch = WriteBatch::new();
-        for key in each_once(&self.keys) {
+        for key in sorted_distinct(&self.keys) {
             let Some(own) = OwnLock::load(view, key, self.start_ts)? else { continue };
             if !commits {
                 roll_back_lock(&mut batch, view, key, &own)?;

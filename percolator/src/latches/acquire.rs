@@ -1,5 +1,5 @@
-//! Acquiring the slots of a command's keys, one after another, and holding them. On use, cancellation and panic alike,
-//! every slot entered is left again.
+//! Acquires and holds the latch slots of a command's keys, in ascending order. Every slot that a command holds or waits
+//! for is released on completion, cancellation and panic.
 
 use std::fmt;
 use std::future::Future;
@@ -8,33 +8,33 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use super::Table;
-use super::slot::{Standing, Ticket};
+use super::slot::{Ticket, TicketState};
 
-/// The slots of one command, ascending, with its ticket in each as far as it has entered them (0 = not entered).
-/// A command on one key, the most common, needs no allocation.
-enum Places {
+/// The slots of one command in ascending order, each with the command's ticket (0 if not requested yet). The common
+/// case of a single key needs no allocation.
+enum SlotTickets {
     One([(usize, Ticket); 1]),
     Many(Box<[(usize, Ticket)]>),
 }
 
-impl Places {
+impl SlotTickets {
     fn as_mut(&mut self) -> &mut [(usize, Ticket)] {
         match self {
-            Places::One(one) => one,
-            Places::Many(many) => many,
+            SlotTickets::One(one) => one,
+            SlotTickets::Many(many) => many,
         }
     }
 }
 
-/// Slots entered, and left again on drop.
+/// The slots that a command holds or waits for. Dropping this value releases them.
 struct Entered {
     table: Arc<Table>,
-    places: Places,
+    tickets: SlotTickets,
 }
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        for (slot, ticket) in self.places.as_mut() {
+        for (slot, ticket) in self.tickets.as_mut() {
             if *ticket != 0 {
                 let next = self.table.slot(*slot).lock().leave(*ticket);
                 if let Some(waker) = next {
@@ -45,11 +45,11 @@ impl Drop for Entered {
     }
 }
 
-/// The future of [`Latches::acquire`](super::Latches::acquire). Dropped before it is ready, it leaves every slot and
-/// queue again.
+/// The future returned by [`Latches::acquire`](super::Latches::acquire). Dropping it before it is ready releases the
+/// slots that it holds and removes it from the wait queue.
 #[must_use = "nothing is acquired until it is awaited"]
 pub struct Acquire {
-    /// Taken out when ready.
+    /// `None` after the future has completed.
     entered: Option<Entered>,
     /// Number of slots held.
     held: usize,
@@ -58,16 +58,16 @@ pub struct Acquire {
 impl Acquire {
     pub(super) fn new<'k>(table: Arc<Table>, keys: impl IntoIterator<Item = &'k [u8]>) -> Self {
         let mut keys = keys.into_iter().map(|key| (table.slot_of(key), 0));
-        let places = match (keys.next(), keys.next()) {
-            (Some(one), None) => Places::One([one]),
+        let tickets = match (keys.next(), keys.next()) {
+            (Some(one), None) => SlotTickets::One([one]),
             (first, second) => {
                 let mut many: Vec<(usize, Ticket)> = first.into_iter().chain(second).chain(keys).collect();
                 many.sort_unstable();
                 many.dedup();
-                Places::Many(many.into())
+                SlotTickets::Many(many.into())
             }
         };
-        Self { entered: Some(Entered { table, places }), held: 0 }
+        Self { entered: Some(Entered { table, tickets }), held: 0 }
     }
 }
 
@@ -77,16 +77,16 @@ impl Future for Acquire {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<LatchGuard> {
         let this = &mut *self;
         let entered = this.entered.as_mut().expect("a future is not polled again after it was ready");
-        for (slot, ticket) in entered.places.as_mut().iter_mut().skip(this.held) {
+        for (slot, ticket) in entered.tickets.as_mut().iter_mut().skip(this.held) {
             let mut slot = entered.table.slot(*slot).lock();
-            let standing = if *ticket == 0 { slot.enter(context) } else { slot.ask(*ticket, context) };
+            let standing = if *ticket == 0 { slot.enter(context) } else { slot.poll_ticket(*ticket, context) };
             drop(slot);
             match standing {
-                Standing::Holds(held) => {
+                TicketState::Holds(held) => {
                     *ticket = held;
                     this.held += 1;
                 }
-                Standing::Waits(waits) => {
+                TicketState::Waits(waits) => {
                     *ticket = waits;
                     return Poll::Pending;
                 }
@@ -103,8 +103,8 @@ impl fmt::Debug for Acquire {
     }
 }
 
-/// Holds the latches of a command's keys; dropping it hands each to the next in its queue. It must live until the
-/// next command can read the write.
+/// Holds the latches of a command's keys. Dropping the guard passes each latch to its next waiter. Keep the guard until
+/// the command's writes are visible to the next command.
 #[must_use = "dropping the guard releases the latches"]
 pub struct LatchGuard {
     _entered: Entered,

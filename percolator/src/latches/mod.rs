@@ -1,17 +1,16 @@
-//! Latches: the order in which commands read and then write keys, in this process's memory. (A *lock* is a record that
-//! outlives the process; a latch lives from a command's read until the next command can read its write, so that
-//! commands on the same keys are decided one after another.)
+//! Latches serialize the write commands on the same keys. Unlike a *lock*, which is a persistent record, a latch exists
+//! only in this process's memory. A command holds its latches from before it reads until its writes are visible to the
+//! next command.
 //!
 //! ```text
-//!   keys ──hash──▶ slots, sorted, each once          slot:  holder: ticket 7
+//!   keys ──hash──▶ sorted, distinct slots            slot:  holder: ticket 7
 //!   acquire: slot 3 ✓, slot 8 ✓, slot 21 … waits            queue:  [8, 9, 12]   first come, first served
 //! ```
-//! Slots are taken in ascending order, so two commands never wait for each other. A released slot is handed to the
-//! first in its queue, so nobody overtakes. Everything about a slot is decided under its mutex, which is never held
-//! while anything waits or wakes: a wake-up cannot be lost, and a waiter that gives up leaves the queue or, if the slot
-//! was handed to it meanwhile, hands it on.
 //!
-//! `slot.rs` is one slot; `acquire.rs` takes those of a command's keys.
+//! Slots are acquired in ascending order, so commands cannot deadlock. A released slot passes directly to the first
+//! waiter in its queue, so waiters are served in FIFO order. A slot changes only under its mutex, so no wake-up is
+//! lost. The mutex is never held while waiting or while waking a task. A cancelled waiter leaves the queue or, if it
+//! has just received the slot, passes the slot to the next waiter.
 
 mod acquire;
 mod slot;
@@ -40,14 +39,15 @@ struct Table {
 }
 
 impl Latches {
-    /// A table with at least `slots` slots (rounded up to a power of two, at least 1). Different keys share a slot at
-    /// times, which costs a wait, never a mistake; so take many times the number of concurrent commands.
+    /// Creates a table of `slots` slots, rounded up to a power of two (at least 1). Keys that hash to the same slot
+    /// wait for each other needlessly, so choose many times the number of concurrent commands.
     pub fn new(slots: usize) -> Self {
         let slots = slots.max(1).next_power_of_two();
         Self { table: Arc::new(Table { slots: (0..slots).map(|_| Mutex::default()).collect() }) }
     }
 
-    /// Waits for the latches of all `keys`; drop the future to give up. The keys are read at once, not kept.
+    /// Waits for the latches of all `keys`. Drop the future to cancel. The keys are hashed immediately and not
+    /// retained.
     pub fn acquire<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Acquire {
         Acquire::new(self.table.clone(), keys)
     }

@@ -1,5 +1,5 @@
-//! Latches under a small executor of our own: exclusion, order, cancellation,
-//! and no wake-up lost.
+//! Tests of latches on a minimal executor: mutual exclusion, FIFO order, cancellation, and the absence of lost
+//! wake-ups.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -22,12 +22,12 @@ impl Wake for Flag {
 }
 
 /// One future, polled by hand.
-struct Hand<F> {
+struct ManualFuture<F> {
     future: Pin<Box<F>>,
     flag: Arc<Flag>,
 }
 
-impl<F: Future> Hand<F> {
+impl<F: Future> ManualFuture<F> {
     fn new(future: F) -> Self {
         Self { future: Box::pin(future), flag: Arc::default() }
     }
@@ -49,7 +49,7 @@ fn ready<T>(poll: Poll<T>) -> T {
     }
 }
 
-/// A table of 256 slots and three keys in different ones, ascending.
+/// A table of 256 slots, and three keys in different slots, in ascending slot order.
 fn table() -> (Latches, [Vec<u8>; 3]) {
     let latches = Latches::new(256);
     let mut keys: Vec<Vec<u8>> = (b'a'..=b'z').map(|byte| vec![byte]).collect();
@@ -58,18 +58,18 @@ fn table() -> (Latches, [Vec<u8>; 3]) {
     (latches, [keys[0].clone(), keys[1].clone(), keys[2].clone()])
 }
 
-fn acquire(latches: &Latches, keys: &[&Vec<u8>]) -> Hand<Acquire> {
-    Hand::new(latches.acquire(keys.iter().map(|key| key.as_slice())))
+fn acquire(latches: &Latches, keys: &[&Vec<u8>]) -> ManualFuture<Acquire> {
+    ManualFuture::new(latches.acquire(keys.iter().map(|key| key.as_slice())))
 }
 
-fn assert_at_rest(latches: &Latches) {
+fn assert_idle(latches: &Latches) {
     for slot in &latches.table.slots {
-        assert!(slot.lock().is_at_rest());
+        assert!(slot.lock().is_idle());
     }
 }
 
 #[test]
-fn same_key_waits_and_another_does_not() {
+fn only_commands_on_the_same_key_wait() {
     let (latches, [a, b, _]) = table();
     let guard = ready(acquire(&latches, &[&a]).poll());
     let mut second = acquire(&latches, &[&a]);
@@ -79,16 +79,16 @@ fn same_key_waits_and_another_does_not() {
     drop(guard);
     assert!(second.woken());
     drop(ready(second.poll()));
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
-fn one_command_may_name_a_key_twice_or_none() {
+fn duplicate_keys_and_empty_key_lists_are_accepted() {
     let (latches, [a, b, _]) = table();
     drop(ready(acquire(&latches, &[&a, &b, &a]).poll()));
     drop(ready(acquire(&latches, &[]).poll()));
-    drop(ready(Hand::new(Latches::new(0).acquire([a.as_slice(), b.as_slice()])).poll()));
-    assert_at_rest(&latches);
+    drop(ready(ManualFuture::new(Latches::new(0).acquire([a.as_slice(), b.as_slice()])).poll()));
+    assert_idle(&latches);
 }
 
 #[test]
@@ -102,18 +102,18 @@ fn first_come_first_served() {
     let mut holds = guard;
     while let Some(mut first) = waiting.pop_front() {
         drop(holds);
-        // A newcomer between the hand-over and the first's next turn does not overtake it.
+        // A request that arrives after the release, but before the first waiter is polled, does not overtake it.
         let mut newcomer = acquire(&latches, &[&a]);
         assert!(newcomer.poll().is_pending());
         assert!(first.woken() && waiting.iter().all(|waiter| !waiter.woken()));
         holds = ready(first.poll());
     }
     drop(holds);
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
-fn slots_are_taken_in_order_whatever_the_keys_order() {
+fn slots_are_acquired_in_ascending_order() {
     let (latches, [a, b, c]) = table();
     let holds_b = ready(acquire(&latches, &[&b]).poll());
     let mut all = acquire(&latches, &[&c, &b, &a]);
@@ -122,11 +122,11 @@ fn slots_are_taken_in_order_whatever_the_keys_order() {
     drop(ready(acquire(&latches, &[&c]).poll()));
     drop(holds_b);
     drop(ready(all.poll()));
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
-fn a_waiter_that_gives_up_leaves_everything() {
+fn a_cancelled_waiter_releases_all_its_slots() {
     let (latches, [a, b, _]) = table();
     let holds_b = ready(acquire(&latches, &[&b]).poll());
     let mut gives_up = acquire(&latches, &[&a, &b]);
@@ -139,11 +139,11 @@ fn a_waiter_that_gives_up_leaves_everything() {
     assert!(!waits_b.woken());
     drop(holds_b);
     drop(ready(waits_b.poll()));
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
-fn a_waiter_dropped_after_the_hand_over_hands_on() {
+fn a_waiter_cancelled_after_wakeup_passes_the_slot_on() {
     let (latches, [a, _, _]) = table();
     let guard = ready(acquire(&latches, &[&a]).poll());
     let (mut woken, mut behind) = (acquire(&latches, &[&a]), acquire(&latches, &[&a]));
@@ -153,7 +153,7 @@ fn a_waiter_dropped_after_the_hand_over_hands_on() {
     drop(woken);
     assert!(behind.woken());
     drop(ready(behind.poll()));
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
@@ -175,11 +175,11 @@ fn an_acquire_never_polled_holds_nothing() {
     let idle = acquire(&latches, &[&a]);
     drop(ready(acquire(&latches, &[&a]).poll()));
     drop(idle);
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
 #[test]
-fn the_guard_can_go_anywhere() {
+fn guard_and_future_are_send_and_static() {
     fn check<T: Send + 'static>() {}
     check::<LatchGuard>();
     check::<Acquire>();
@@ -193,7 +193,7 @@ fn hashing_is_the_same_in_every_process() {
     assert_eq!(table.slot_of(b"a"), (0xaf63_dc4c_8601_ec8cu64 ^ 0xaf63_dc4c) as usize & 0xf_ffff);
 }
 
-/// A task of the tiny executor: woken tasks queue up for their next turn.
+/// A task of the test executor. Waking a task adds it to the run queue.
 struct Task {
     index: usize,
     queue: Arc<Mutex<VecDeque<usize>>>,
@@ -205,8 +205,8 @@ impl Wake for Task {
     }
 }
 
-/// Gives the others a turn.
-async fn give_way() {
+/// Yields to the other tasks once.
+async fn yield_once() {
     let mut given = false;
     std::future::poll_fn(|context| {
         if std::mem::replace(&mut given, true) {
@@ -218,7 +218,7 @@ async fn give_way() {
     .await;
 }
 
-/// A sequence of numbers that looks random and is always the same.
+/// A deterministic sequence of pseudorandom numbers.
 fn sequence(mut state: u64) -> impl FnMut(u64) -> u64 {
     move |below| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -257,10 +257,11 @@ fn many_tasks_on_one_thread_exclude_each_other_and_all_finish() {
     }
     assert_eq!(finished + dropped, TASKS, "every task ended: no wake-up was lost");
     assert!(finished > TASKS / 2 && dropped > TASKS / 20, "{finished} finished, {dropped} gave up");
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }
 
-/// Takes the latches of `keys` three times, and stays for some turns, alone. `waits` says when it may be dropped.
+/// Acquires the latches of `keys` three times, and holds them across `turns` yields while checking exclusion. `waits`
+/// is true while the task is waiting for latches and may be cancelled.
 async fn visit_three_times(
     latches: Latches,
     inside: Arc<Vec<AtomicUsize>>,
@@ -279,13 +280,13 @@ async fn visit_three_times(
             assert_eq!(inside[*slot].fetch_add(1, Ordering::SeqCst), 0, "two inside slot {slot}");
         }
         for _ in 0..turns {
-            give_way().await;
+            yield_once().await;
         }
         for slot in &slots {
             inside[*slot].fetch_sub(1, Ordering::SeqCst);
         }
         drop(guard);
-        give_way().await;
+        yield_once().await;
     }
 }
 
@@ -321,13 +322,13 @@ fn threads_exclude_each_other_and_cancel_at_any_moment() {
                     let keys = [[next(30) as u8], [next(30) as u8]];
                     let acquire = || latches.acquire(keys.iter().map(|key| key.as_slice()));
                     if next(4) == 0 {
-                        let mut given_up = Hand::new(acquire());
+                        let mut given_up = ManualFuture::new(acquire());
                         drop(given_up.poll());
                         drop(given_up);
                     }
                     let guard = block_on(acquire());
                     let slot = latches.table.slot_of(&keys[0]);
-                    // Not atomic on purpose: a second one inside would lose an addition.
+                    // Deliberately not atomic: if two threads held the latch, an increment would be lost.
                     let count = counts[slot].load(Ordering::Relaxed);
                     std::thread::yield_now();
                     counts[slot].store(count + 1, Ordering::Relaxed);
@@ -337,5 +338,5 @@ fn threads_exclude_each_other_and_cancel_at_any_moment() {
         }
     });
     assert_eq!(counts.iter().map(|count| count.load(Ordering::Relaxed)).sum::<usize>(), 4 * 2000);
-    assert_at_rest(&latches);
+    assert_idle(&latches);
 }

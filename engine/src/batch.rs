@@ -1,5 +1,5 @@
-//! A write batch: the effects of a command, as one run of bytes from the executor's thread through the raft log
-//! to every replica's engine. It is encoded as it is built, so proposing, replicating and applying never re-encode.
+//! The write batch, which carries a command's writes from the executor through the Raft log to every replica's engine.
+//! A batch is encoded as it is built, so proposing, replicating and applying it never encode it again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -10,11 +10,12 @@ const TAG_DELETE: u8 = 0x10;
 const TAG_DELETE_RANGE: u8 = 0x20;
 const MASK_CF: u8 = 0x0f;
 
-/// An ordered list of puts and deletes over all column families, applied atomically, later ones winning.
+/// An ordered list of puts and deletions across column families. The batch is applied atomically, and later operations
+/// override earlier ones.
 ///
-/// Bytes: for each operation a tag (operation in the high four bits, column family in the low four), then the
-/// length of the key as a little-endian u32 and the key; for a put the value's length and value likewise; for a range
-/// deletion the end key.
+/// Each operation is encoded as a tag byte (operation in the high four bits, column family in the low four) and the
+/// key. A put adds the value, and a range deletion adds the end key. Every key and value is preceded by its length as a
+/// little-endian u32.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteBatch {
     encoded: BytesMut,
@@ -29,17 +30,17 @@ pub enum WriteOp<'a> {
         cf: Cf,
         /// The key; may be empty.
         key: &'a [u8],
-        /// The value; may be empty, and is then still there.
+        /// The value. An empty value is stored like any other.
         value: &'a [u8],
     },
-    /// Remove `key`, if it is there.
+    /// Remove `key`, if it exists.
     Delete {
         /// Column family.
         cf: Cf,
         /// The key.
         key: &'a [u8],
     },
-    /// Remove every key from `start` (inclusive) to `end` (exclusive). Nothing if `start` ≥ `end`.
+    /// Remove every key from `start` (inclusive) to `end` (exclusive). Does nothing if `start` ≥ `end`.
     DeleteRange {
         /// Column family.
         cf: Cf,
@@ -56,7 +57,7 @@ impl WriteBatch {
         Self::default()
     }
 
-    /// An empty batch with room for an encoded form of `capacity_bytes`.
+    /// An empty batch with capacity for `capacity_bytes` of encoded operations.
     pub fn with_capacity_bytes(capacity_bytes: usize) -> Self {
         Self { encoded: BytesMut::with_capacity(capacity_bytes) }
     }
@@ -82,15 +83,15 @@ impl WriteBatch {
         self.put_chunk(end);
     }
 
-    /// Adds all operations of `other` after those already here.
+    /// Appends all operations of `other`.
     pub fn append(&mut self, other: &WriteBatch) {
         self.encoded.extend_from_slice(&other.encoded);
     }
 
-    /// Adds all operations of an encoded batch after those already here. Returns their number.
+    /// Appends all operations of an encoded batch, and returns their number.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the bytes are not a whole batch; then nothing is added.
+    /// [`Error::Corrupt`] if the bytes are not a valid batch. Nothing is appended in that case.
     pub fn append_encoded(&mut self, encoded: &[u8]) -> Result<u64> {
         let mut count = 0;
         for op in WriteOps::new(encoded) {
@@ -121,10 +122,10 @@ impl WriteBatch {
         &self.encoded
     }
 
-    /// Takes over an encoded batch.
+    /// Validates and copies an encoded batch.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if the bytes are not a whole batch; nothing of it may then be applied.
+    /// [`Error::Corrupt`] if the bytes are not a valid batch. No part of such a batch may be applied.
     pub fn decode(encoded: &[u8]) -> Result<Self> {
         for op in WriteOps::new(encoded) {
             op?;
@@ -156,7 +157,7 @@ pub struct WriteOps<'a> {
 }
 
 impl<'a> WriteOps<'a> {
-    /// Reads the operations straight from encoded bytes, without taking them over.
+    /// Iterates over the operations in `encoded` without copying them.
     pub fn new(encoded: &'a [u8]) -> Self {
         Self { rest: encoded }
     }

@@ -1,7 +1,7 @@
-//! The column families: the kinds of record, each in a key space of its own within the one store-wide engine. Their
-//! order is their tag in an encoded write batch, so it is part of the on-disk format.
+//! The column families. Each kind of record has its own key space within the store's single engine. The numeric value
+//! of a column family is its tag in an encoded write batch, so it is part of the on-disk format.
 
-/// A column family: an independent ordered key space; one write batch spans them atomically.
+/// A column family: an independent ordered key space. A write batch is atomic across column families.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Cf {
@@ -13,9 +13,9 @@ pub enum Cf {
     Write = 2,
     /// Non-transactional keys, as the client gave them.
     Raw = 3,
-    /// Records of replication itself: region state, applied index, raft log, store identity.
+    /// Replication metadata: region state, applied index, Raft log and store identity.
     Raft = 4,
-    /// Non-transactional keys of API V2, at the encoded key. Directories of the first format have none.
+    /// Non-transactional keys of API V2, at the encoded key. Directories of the first format lack this column family.
     RawV2 = 5,
 }
 

@@ -1,5 +1,5 @@
-//! The storage interface of the cores. RocksDB and the in-memory engine implement it alike (one contract suite,
-//! `tests/contract/`, runs on both).
+//! The storage traits that the transaction and replication layers use. RocksDB and the in-memory engine both implement
+//! them, and the suite in `tests/contract/` runs on both.
 
 use std::fmt::Debug;
 use std::ops::Bound;
@@ -16,25 +16,24 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// A consistent, immutable view of everything written so far, in all column families.
     fn view(&self) -> Self::View;
 
-    /// The newest value of `key`, or `None`. Cheaper than a view where one read suffices.
+    /// The newest value of `key`, or `None`. For a single read, this is cheaper than taking a view.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>>;
 
     /// Applies `batch` atomically; later views see all of it.
     ///
-    /// With `sync`, returns only when this batch *and every batch written before it* are on disk. Without, a
-    /// crash may lose it, but only together with every batch written after it: what survives is always a
-    /// prefix of the batches in the order in which they were written. An empty batch with `sync` is a barrier:
-    /// it puts on disk what was written before it.
+    /// With `sync`, the call returns only when this batch *and every earlier batch* are on disk. Without `sync`, a
+    /// crash may lose the batch, but then it also loses every later batch: the surviving batches are always a prefix of
+    /// the write order. An empty batch with `sync` syncs all earlier writes.
     ///
-    /// With one exception: locks and apply states ([`raft_keys::apply_state_key`](crate::raft_keys::apply_state_key))
-    /// may survive as they were at an earlier moment, the same for all of them, after which nothing else was written to
-    /// [`Cf::Raft`]. Applying the entries after an apply state again then leads to the same data.
+    /// Locks and apply states ([`raft_keys::apply_state_key`](crate::raft_keys::apply_state_key)) are the exception.
+    /// After a crash, they may all be as of one earlier point, which is never before the last surviving write of
+    /// another key in [`Cf::Raft`]. Replaying the Raft log from the apply state then restores the same data.
     ///
-    /// An error that names the disk (see [`crate::Error`]) leaves the engine unusable; the caller must stop.
+    /// After a disk error (see [`crate::Error`]), the engine is unusable and the caller must stop.
     fn write(&self, batch: &WriteBatch, sync: bool) -> Result<()>;
 
-    /// As an unsynced [`Engine::write`], unless that would have to wait for room (flushes or compactions are behind):
-    /// then nothing is written, and the answer is false. For threads that must not stand still.
+    /// Like an unsynced [`Engine::write`], but returns false and writes nothing if the write would stall because
+    /// flushes or compactions are behind. For threads that must not block.
     ///
     /// # Errors
     /// As [`Engine::write`].
@@ -45,21 +44,21 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// Starts an import under `name` (letters, digits, `-`), replacing an import of that name.
     ///
     /// # Errors
-    /// [`crate::Error::Disk`]; the engine itself goes on.
+    /// [`crate::Error::Disk`]. The engine remains usable.
     fn importer(&self, name: &str) -> Result<Box<dyn Importer>>;
 
-    /// Makes the data column families hold, within the ranges of `clear`, exactly what the finished import `name`
-    /// holds, whose keys must all lie within these ranges. Views taken before do not change.
+    /// Replaces the contents of the ranges `clear`, in all data column families, with the finished import `name`. All
+    /// keys of the import must be within these ranges. Existing views do not change.
     ///
-    /// On return it is on disk, and everything written before it. A crash meanwhile may leave any part of the old and
-    /// the new within `clear`: the caller remembers (synced, beforehand) what it is about to do, and does it again.
-    /// Doing it again after it was done changes nothing. The import stays until it is discarded.
+    /// On return, the new data and all earlier writes are on disk. A crash during the call may leave any mix of old and
+    /// new data in `clear`, so the caller must sync a record of its intent first, and repeat the call after a restart.
+    /// The call is idempotent. The import is kept until it is discarded.
     ///
     /// # Errors
-    /// As [`Engine::write`]; [`crate::Error::Corrupt`] if there is no such import, or if it has lost files.
+    /// As for [`Engine::write`]. [`crate::Error::Corrupt`] if the import does not exist or has lost files.
     fn ingest(&self, name: &str, clear: &[KeyRange<'_>]) -> Result<()>;
 
-    /// Removes the import `name`, finished or not; fine if there is none.
+    /// Removes the import `name`, whether or not it is finished. Succeeds if there is no such import.
     ///
     /// # Errors
     /// [`crate::Error::Disk`].
@@ -71,31 +70,31 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// [`crate::Error::Disk`].
     fn imports(&self) -> Result<Vec<String>>;
 
-    /// Removes all keys of `range` from the data column families, by range and, where no view can see them, by whole
-    /// file. Like an unsynced write, but a crash may leave any part of it done: the caller remembers beforehand what
-    /// it is about to do, and does it again. Nobody else may write into the range meanwhile.
+    /// Removes all keys in `range` from the data column families. Uses range deletions, and deletes whole files if no
+    /// view can see them. The removal is neither synced nor atomic, so the caller must record its intent first, and
+    /// repeat the call after a crash. There must be no concurrent writes to the range.
     ///
     /// # Errors
     /// As [`Engine::write`].
     fn clear_range(&self, range: KeyRange<'_>) -> Result<()>;
 
-    /// Approximate size of the data column families within `range`, without reading it. It may be off by a part that is
-    /// small beside what the engine holds in memory and in one file.
+    /// Estimates the size of `range` in the data column families, without reading the data. The error is small relative
+    /// to the size of the write buffers and of one file.
     ///
     /// # Errors
     /// As [`Engine::write`].
     fn estimate(&self, range: KeyRange<'_>) -> Result<RangeEstimate>;
 
-    /// Makes releases of NoKV older than `release` (`MAJOR.MINOR`) refuse this engine's directory, permanently.
-    /// An engine without a directory does nothing.
+    /// Permanently prevents NoKV releases older than `release` (`MAJOR.MINOR`) from opening this engine's directory. An
+    /// engine without a directory does nothing.
     ///
     /// # Errors
-    /// The disk fails, or this program is older than `release`.
+    /// Fails on a disk error, or if this program is older than `release`.
     fn require_release(&self, _release: &str) -> Result<()> {
         Ok(())
     }
 
-    /// Its read cache, if it has one.
+    /// The engine's read cache, if it has one.
     fn read_cache(&self) -> Option<&ReadCache> {
         None
     }
@@ -104,13 +103,13 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
 /// Approximate size of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RangeEstimate {
-    /// Keys and values, in bytes.
+    /// The total size of keys and values, in bytes.
     pub bytes: u64,
-    /// Records.
+    /// The number of records.
     pub records: u64,
 }
 
-/// An immutable view of an engine as of one moment: in the field's words, a snapshot.
+/// An immutable snapshot of an engine.
 pub trait ReadView: Debug + Send + Sync + 'static {
     /// A cursor over one column family of this view.
     type Cursor<'a>: Cursor + Send
@@ -120,38 +119,38 @@ pub trait ReadView: Debug + Send + Sync + 'static {
     /// The value of `key` in this view, or `None`.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>>;
 
-    /// A cursor over the keys within `range`; it never shows a key outside. It starts unpositioned.
+    /// Creates a cursor over the keys in `range`. The cursor starts unpositioned.
     ///
-    /// To look up the versions of one key in [`Cf::Write`], give a range whose start *and* end begin with that
-    /// encoded key (end: the key and nine bytes `ff`): tables without the key are then skipped by their filter.
+    /// To look up the versions of one key in [`Cf::Write`], pass a range whose start *and* end both begin with the
+    /// encoded key (for the end, append nine `ff` bytes). Bloom filters then skip the tables that lack the key.
     fn cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>>;
 
-    /// As [`ReadView::cursor`], for a scan over much of a range: its blocks push nothing out of a cache.
+    /// Like [`ReadView::cursor`], but does not fill the block cache. For large scans.
     fn walk(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
         self.cursor(cf, range)
     }
 
-    /// As [`ReadView::cursor`], for a reader that knows its keys: a move may end at no key instead of passing many of
-    /// the engine's tombstones. So the cursor proves no key absent.
+    /// Like [`ReadView::cursor`], but a move may give up and leave the cursor unpositioned rather than skip many
+    /// tombstones. The cursor therefore cannot prove that a key is absent. For readers that know which keys exist.
     #[doc(hidden)]
     fn impatient_cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<Self::Cursor<'_>> {
         self.cursor(cf, range)
     }
 
-    /// The first result of `pick` for the keys and records of `range` in [`Cf::Write`]. For the versions of one key,
-    /// down to its oldest: see [`reading_together`].
+    /// Calls `pick` on each key and record of `range` in [`Cf::Write`], and returns the first `Some`. Intended for the
+    /// versions of one key, down to its oldest version. Such calls can share an iterator; see [`reading_together`].
     #[doc(hidden)]
     fn find_record<T>(&self, range: KeyRange<'_>, pick: impl FnMut(&[u8], &[u8]) -> Option<T>) -> Result<Option<T>> {
         find_by_cursor(self, range, pick)
     }
 
-    /// The engine's read cache, for this view. A view that wraps another may pass it on only if both show the same in
-    /// [`Cf::Write`] and [`Cf::Default`].
+    /// The engine's read cache, as of this view. A view that wraps another view may forward this call only if both have
+    /// the same contents in [`Cf::Write`] and [`Cf::Default`].
     fn cache(&self) -> Option<CacheView<'_>> {
         None
     }
 
-    /// The engine's range summaries, for this view. They may be passed on like [`ReadView::cache`].
+    /// The engine's range summaries, as of this view. The forwarding rule of [`ReadView::cache`] applies.
     fn summaries(&self) -> Option<SummaryView<'_>> {
         self.cache().map(CacheView::summaries)
     }
@@ -173,8 +172,8 @@ pub(crate) fn find_by_cursor<V: ReadView + ?Sized, T>(
     Ok(None)
 }
 
-/// Runs `reads`, whose point reads share one of RocksDB's iterators while their views show the same writes. It changes
-/// no result. The snapshot of a view may live until it returns: keep it short.
+/// Runs `reads`, and lets its point reads share one RocksDB iterator while their views contain the same writes. Results
+/// are not affected. A view's snapshot may stay pinned until this function returns, so keep `reads` short.
 #[doc(hidden)]
 pub fn reading_together<T>(reads: impl FnOnce() -> T) -> T {
     #[cfg(feature = "rocksdb")]
@@ -185,8 +184,8 @@ pub fn reading_together<T>(reads: impl FnOnce() -> T) -> T {
 
 /// A position among the keys of one column family, in byte order.
 ///
-/// After any call `key()` is `None` when there is no such key within the cursor's range. Errors are returned by the
-/// call that met them: a cursor never ends early without an error.
+/// After a move, `key()` is `None` if the range has no key at the requested position. A move that fails returns the
+/// error, so a cursor never ends early without an error.
 pub trait Cursor {
     /// Moves to the first key ≥ `key` (clamped to the range).
     fn seek(&mut self, key: &[u8]) -> Result<()>;
@@ -204,18 +203,19 @@ pub trait Cursor {
     fn key(&self) -> Option<&[u8]>;
     /// The value under the cursor, or `None` when it is past an end or unpositioned.
     fn value(&self) -> Option<&[u8]>;
-    /// Both, for less than they take one by one.
+    /// The key and the value. This is cheaper than calling `key` and `value` separately.
     fn item(&self) -> Option<(&[u8], &[u8])> {
         self.key().zip(self.value())
     }
 }
 
-/// The keys from `start` (inclusive) to `end` (exclusive); an empty `end` means no upper bound, as region bounds do.
+/// The keys from `start` (inclusive) to `end` (exclusive). As in region boundaries, an empty `end` means no upper
+/// bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange<'a> {
-    /// First key, inclusive; empty = from the beginning.
+    /// The inclusive lower bound; empty if there is none.
     pub start: &'a [u8],
-    /// First key no longer in the range; empty = to the end.
+    /// The exclusive upper bound; empty if there is none.
     pub end: &'a [u8],
 }
 
@@ -228,9 +228,9 @@ impl<'a> KeyRange<'a> {
         Self { start, end }
     }
 
-    /// True if `key` lies within.
+    /// True if `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
-        // An empty slice may point anywhere, and glibc's AVX-512 `memcmp` is slow on such an address.
+        // Avoid comparing with an empty slice: its pointer may be dangling, which makes glibc's AVX-512 `memcmp` slow.
         (self.start.is_empty() || key >= self.start) && (self.end.is_empty() || key < self.end)
     }
 

@@ -1,11 +1,11 @@
-//! The memory of the first failed write.
-//! Once writing has failed, nothing more is written: what is on disk is then unknown, and only a restart finds out.
+//! Records the first write failure. After a failure the state of the disk is unknown, so nothing more is written until
+//! a restart recovers it.
 
 use std::sync::OnceLock;
 
 use crate::{Error, Result};
 
-/// The first failure: set once, by the first failed write or sync or by closing; read before each write.
+/// The first failure. It is set by a failed write or sync, or by closing, and is checked before every write.
 #[derive(Debug, Default)]
 pub struct Failure {
     first: OnceLock<Error>,
@@ -17,7 +17,7 @@ impl Failure {
         self.first.get().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Remembers `error` unless another came first, and returns the one that did.
+    /// Stores `error` unless a failure is already stored. Returns the stored failure.
     pub fn remember(&self, error: Error) -> Error {
         self.first.get_or_init(|| error).clone()
     }

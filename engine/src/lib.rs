@@ -1,5 +1,5 @@
-//! The disk of one node: column families, atomic write batches, read views, cursors and the raft log, behind small
-//! traits that RocksDB and an in-memory engine answer alike.
+//! The local storage of one node: column families, atomic write batches, read views (snapshots), cursors and the Raft
+//! log. RocksDB and an in-memory engine implement the same traits, with the same guarantees.
 //!
 //! ```text
 //!   percolator: reads a view,         raftstore: writes log and data,      sim: crashes machines,
@@ -11,53 +11,34 @@
 //!   └──────┬─────────────────────────────┬─────────┘ └───────┬───────┘
 //!          │                             │                   │
 //!     RocksEngine (feature `rocksdb`)  MemoryEngine    SharedRaftLog<E: Engine>      or FileRaftLog, in files
-//!          │                             │                   │ keys of `raft_keys`, one batch a write
+//!          │                             │                   │ keys of `raft_keys`, one batch per write
 //!          └─ one store, six column families: default lock write raw raw_v2 raft ◄┘
 //! ```
 //!
-//! # Map
-//! | file | what |
-//! | --- | --- |
-//! | `cf.rs`, `batch.rs`, `error.rs` | column families, the encoded write batch, errors by what the caller must do |
-//! | `deferred.rs` | what an engine may bring to disk later |
-//! | `engine.rs` | the traits [`Engine`], [`ReadView`], [`Cursor`], and [`KeyRange`] |
-//! | `import.rs` | the trait [`Importer`]: data that comes in bulk |
-//! | `read_cache/` | [`ReadCache`]: newest versions, and the gaps that scans skip |
-//! | `summaries/` | [`SkippingCursor`]: reading only the ranges that have changes or garbage |
-//! | `prefix.rs` | the user key at the head of a record's key |
-//! | `raft_log.rs` | the trait [`RaftLog`] |
-//! | `shared_raft_log.rs`, `separate_raft_log.rs` | the log in the data engine, and in one of its own |
-//! | `file_log/` | [`FileRaftLog`]: the log in files that are written directly and used again |
-//! | `marker.rs`, `failure.rs` | whose directory it is; the first failure, which ends all writing |
-//! | `watermark.rs` | how much was synced: the difference between a damaged log and a power cut |
-//! | `failpoint.rs` | [`failpoint`]: mistakes for the simulator to find; not compiled in otherwise |
-//! | `coverage.rs` | marks by which a test shows that it reached a branch; likewise |
-//! | `raft_keys.rs` | every key of [`Cf::Raft`] |
-//! | `embedded_record.rs` | what a directory remembers that was written to without a server |
-//! | `memory/` | [`MemoryEngine`]: persistent maps, a journal of what is not synced, faults on demand |
-//! | `shown_key.rs` | keys in texts for people, and logs without them |
-//! | `steps.rs` | [`steps`]: the work of a thread's reads, for the growth suite |
-//! | `rocks/` | `RocksEngine`: options, opening, writing, views, cursors, `import`, `clear`, statistics |
-//! | `rocks_manifest.rs` | RocksDB's manifest, as salvage reads and edits it |
-//! | `tests/contract/` | one suite of promises, run on every implementation |
-//!
 //! # Invariants
-//! 1. A batch is applied whole or not at all, in the order of its operations, over all column families.
-//! 2. What survives a crash is a prefix of the batches in the order in which they were written, and holds at least
-//!    everything up to the last synced write. The shared raft log writes through the same engine, so log and data
-//!    are one order. Only locks and apply states may be older (`deferred.rs`).
-//! 3. A view never changes. A cursor never shows a key outside its range, and never ends early without an error.
-//! 4. After a failed write or sync the engine takes no further write: what is on disk is then unknown, and an
-//!    acknowledgement on top of it could be lost.
-//! 5. An import that was finished is there after any crash, whole, until it is discarded; taking it in, and clearing a
-//!    range, may be interrupted and are then repeated by the caller.
-//! 6. Column family tags, batch bytes and the keys of `raft_keys.rs` are the on-disk format.
-//! 7. An opening that finds synced data missing is refused before it has changed any file.
+//! 1. A batch is applied atomically across all column families, in the order of its operations.
+//! 2. A crash preserves a prefix of the batches in write order, which includes at least the last synced write. Only
+//!    locks and apply states may be older than that prefix (see [`Engine::write`]). [`SharedRaftLog`] writes through
+//!    the same engine, so its entries and the data have a single write order.
+//! 3. A view never changes. A cursor never returns a key outside its range, and never ends early without an error.
+//! 4. After a failed write or sync, the engine rejects all further writes. The state of the disk is then unknown, so a
+//!    later acknowledged write could be lost.
+//! 5. A finished import survives any crash intact, until it is discarded. A crash may interrupt ingesting an import or
+//!    clearing a range, and the caller must then repeat the operation.
+//! 6. The column family tags, the batch encoding and the keys in [`raft_keys`] are part of the on-disk format.
+//! 7. If synced data is missing, opening a directory fails before any file is modified.
 //!
-//! # Deliberately absent
-//! Transactions and regions (the cores' business; the read cache knows only the order and kind of records);
-//! merge operators and time-to-live (every replica must compute the same bytes); reads that fail on demand in the
-//! in-memory engine (views are plain memory there); any clock of ours.
+//! # Where new code belongs
+//! - A new storage operation goes into [`Engine`], [`ReadView`] or [`RaftLog`]. Every implementation must provide it,
+//!   and `tests/contract/` must test it, because that suite runs on all implementations.
+//! - Code that uses the `rocksdb` crate goes under `rocks/`. No RocksDB type appears in the public interface.
+//! - A new key in [`Cf::Raft`] goes into [`raft_keys`]. A new injected bug for the simulator goes into
+//!   [`failpoint`].
+//! - Transaction logic belongs in `percolator`, and region logic in `raftstore`. The read cache knows only the order
+//!   and the kinds of write records.
+//!
+//! The engine has no merge operators, no time-to-live and no clock, because every replica must compute the same bytes.
+//! The in-memory engine cannot inject read errors, because its views are plain memory.
 
 mod batch;
 mod cf;

@@ -1,12 +1,12 @@
-//! The filter prefix of [`Cf::Write`](crate::Cf::Write): the memcomparable user key at the head of a record's key.
+//! The Bloom filter prefix of [`Cf::Write`](crate::Cf::Write): the memcomparable user key at the start of a record's
+//! key.
 //!
-//! That encoding is groups of eight bytes and a marker: `ff` when another group follows, `f7` to `fe` in the last
-//! (`ff` less the number of padding bytes). It is prefix-free, so the prefix of a key is a property of its first
-//! bytes alone: every byte string between two keys that begin with the encoded key K begins with K as well, hence has
-//! the prefix K. This, and not the length of a timestamp, makes it correct to skip tables by filter for a range whose
-//! two ends share their prefix, whatever else the column family holds.
+//! The encoding consists of groups of eight bytes, each followed by a marker. The marker is `ff` if another group
+//! follows, and `f7` to `fe` in the last group (`ff` minus the number of padding bytes). No encoded key is a prefix of
+//! another, so every byte string between two keys that start with the encoded key K also has the prefix K. It is
+//! therefore correct to skip tables by filter when both ends of a range share a prefix, whatever follows the prefix.
 
-/// Name under which RocksDB stores the filter; to be changed with any change of the function.
+/// The name under which RocksDB stores the filter. Change the name whenever the prefix function changes.
 #[cfg(feature = "rocksdb")]
 pub(crate) const NAME: &str = "nokv.memcomparable-key.1";
 
@@ -14,25 +14,25 @@ const GROUP_BYTES: usize = 9;
 const MARKER_MORE: u8 = 0xff;
 const MARKER_LAST_MIN: u8 = 0xf7;
 
-/// The encoded user key at the head of `key`, or all of `key` if it does not begin with one.
+/// The encoded user key at the start of `key`, or all of `key` if it does not start with an encoded key.
 #[cfg(any(test, feature = "rocksdb"))]
 pub(crate) fn of_encoded_key(key: &[u8]) -> &[u8] {
     split(key).unwrap_or(key)
 }
 
-/// True if `key` begins with an encoded user key; others are in no filter and never filtered.
+/// True if `key` starts with an encoded user key. Other keys are not added to filters and are never filtered out.
 #[cfg(any(test, feature = "rocksdb"))]
 pub(crate) fn is_encoded_key(key: &[u8]) -> bool {
     split(key).is_some()
 }
 
-/// True if both ends of a range begin with the same encoded user key, and so every key between.
+/// True if both ends of a range, and therefore all keys in it, start with the same encoded user key.
 #[cfg(any(test, feature = "rocksdb"))]
 pub(crate) fn is_shared(start: &[u8], end: &[u8]) -> bool {
     split(start).is_some_and(|prefix| split(end) == Some(prefix))
 }
 
-/// The encoded user key at the head of `key`.
+/// The encoded user key at the start of `key`, if any.
 pub(crate) fn split(key: &[u8]) -> Option<&[u8]> {
     let mut prefix_bytes = 0;
     for group in key.chunks_exact(GROUP_BYTES) {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_encoded_key_has_no_prefix() {
+    fn an_unencoded_key_has_no_prefix() {
         for key in [b"".as_slice(), b"abc", b"abcdefgh\xff", b"abcdefgh\x07", b"abcdefgh\xffabc"] {
             assert!(!is_encoded_key(key));
         }

@@ -1,5 +1,5 @@
-//! Interface of the raft log, so that the shared RocksDB, a second instance and a log engine can be compared.
-//! A log holds, for each raft group (a region), its entries and one small opaque state record (raft's hard state).
+//! The interface of the Raft log, which can be stored in the data engine, in a second engine, or in its own files. For
+//! each Raft group (a region), the log holds the entries and one small opaque state record (Raft's hard state).
 
 use std::fmt::Debug;
 
@@ -9,26 +9,27 @@ use crate::{Error, Result, WriteBatch};
 
 pub(crate) const MISSING: Error = Error::Corrupt { what: "raft log: an entry is missing" };
 
-/// Durable logs of many raft groups, written together. Cheap to share behind an `Arc`.
+/// The durable logs of many Raft groups, which are written together. Share it through an `Arc`.
 pub trait RaftLog: Debug + Send + Sync + 'static {
-    /// Writes everything in `batch` atomically; with `sync`, returns only when it is on disk. As with
-    /// [`crate::Engine::write`], what survives a crash is a prefix of the batches written.
+    /// Writes `batch` atomically. With `sync`, returns only when the batch is on disk. As with
+    /// [`crate::Engine::write`], a crash preserves a prefix of the written batches.
     fn write(&self, batch: &LogBatch, sync: bool) -> Result<()>;
 
-    /// The entries `low..high` of `group` in order, stopping before the one that would make the sum of their bytes
-    /// exceed `bytes_max`, but never before the first.
+    /// Returns the entries `low..high` of `group` in order, up to a total size of `bytes_max`. The first entry is
+    /// returned even if it exceeds the limit.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if one of them is missing.
+    /// [`crate::Error::Corrupt`] if a requested entry is missing.
     fn entries(&self, group: u64, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>>;
 
     /// The state record of `group`, or `None` if it never had one.
     fn state(&self, group: u64) -> Result<Option<Bytes>>;
 
-    /// The lowest and highest entry index of `group`, or `None` if it holds none. Reads the disk: for start-up only.
+    /// The lowest and highest entry index of `group`, or `None` if it has no entries. May read the disk, so call it
+    /// only at startup.
     fn bounds(&self, group: u64) -> Result<Option<(u64, u64)>>;
 
-    /// The encoded sizes of the entries `low..high` of `group`. May read the disk: for start-up only.
+    /// The encoded sizes of the entries `low..high` of `group`. May read the disk, so call it only at startup.
     ///
     /// # Errors
     /// As [`RaftLog::entries`].
@@ -43,7 +44,7 @@ pub trait RaftLog: Debug + Send + Sync + 'static {
     }
 }
 
-/// One entry: its index and its encoded form (opaque here; raft's own encoding).
+/// A log entry. This crate treats its encoded form as opaque.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
     /// Position in the group's log.
@@ -52,27 +53,28 @@ pub struct LogEntry {
     pub encoded: Bytes,
 }
 
-/// Writes of one iteration of a raft loop, for all of its groups.
+/// The writes of one iteration of the Raft loop, for all of its groups.
 #[derive(Clone, Debug, Default)]
 pub struct LogBatch {
-    /// In order; later ones win.
+    /// The operations in order. Later operations override earlier ones.
     pub ops: Vec<LogOp>,
-    /// Writes to the data engine that belong to the same atomic step (region and snapshot metadata). A log that
-    /// shares the data engine puts them into the same batch; one that does not must write and sync them first.
+    /// Writes to the data engine that belong to the same step (region and snapshot metadata). A log in the data engine
+    /// writes them in the same batch. A separate log must write and sync them first.
     pub data: WriteBatch,
 }
 
 /// One change of one group's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOp {
-    /// Adds consecutive entries, over older ones of the same indexes. Entries after the last of them, up to
-    /// `stale_last`, were overruled by a new leader and are removed. Without entries nothing happens.
+    /// Appends consecutive entries, overwriting existing entries with the same indexes. Existing entries after the last
+    /// new entry, up to `stale_last`, conflict with a new leader's log and are removed. Does nothing if `entries` is
+    /// empty.
     Append {
         /// The raft group.
         group: u64,
-        /// With indexes that rise by one.
+        /// The entries, with consecutive indexes.
         entries: Vec<LogEntry>,
-        /// The last index before this change, inclusive; 0 = none.
+        /// The group's last index before this append; 0 if there is none.
         stale_last: u64,
     },
     /// Replaces the group's state record.
@@ -86,16 +88,17 @@ pub enum LogOp {
     Compact {
         /// The raft group.
         group: u64,
-        /// First index removed. The true first one: it decides how the removal is done.
+        /// The first index to remove. It must be the group's actual first index, because it determines the removal
+        /// method.
         from: u64,
         /// First index kept.
         to: u64,
     },
-    /// Removes the group's entries below `last` + 1 and its state record.
+    /// Removes the group's state record and its entries up to and including `last`.
     Remove {
         /// The raft group.
         group: u64,
-        /// The group's first index, as far as is known; entries before it are removed too.
+        /// The group's first known index. Any earlier entries are removed too.
         first: u64,
         /// The group's last index.
         last: u64,

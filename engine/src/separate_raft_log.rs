@@ -1,16 +1,15 @@
-//! A raft log in an engine of its own, beside the data engine, as the simulator has it: two disks of which each loses
-//! what was not synced for itself.
+//! A Raft log in its own engine, separate from the data engine. The simulator uses it to model two disks that lose
+//! their unsynced writes independently.
 //!
-//! Two engines lose what was not synced each for itself, so that a step which spans both needs an order: data that
-//! belongs to a step is synced before the log; and whoever compacts the log must first have synced the data that rests
-//! on it.
+//! Writes that span both engines must therefore be ordered. The data of a batch is synced before its log records are
+//! written, and applied data is synced before the entries that produced it are compacted.
 
 use bytes::Bytes;
 
 use crate::failpoint::{self, COMPACT_LOG_BEFORE_SYNC};
 use crate::{Engine, LogBatch, LogEntry, LogOp, RaftLog, Result, SharedRaftLog};
 
-/// A [`RaftLog`] in `log`, beside the data in `data`.
+/// A [`RaftLog`] that is stored in a different engine than the data.
 #[derive(Clone, Debug)]
 pub struct SeparateRaftLog<E: Engine> {
     log: SharedRaftLog<E>,
@@ -18,7 +17,7 @@ pub struct SeparateRaftLog<E: Engine> {
 }
 
 impl<E: Engine> SeparateRaftLog<E> {
-    /// A log that lives in `log`, which holds nothing else, for regions whose data is in `data`.
+    /// Creates a log in the dedicated engine `log`, for regions whose data is in `data`.
     pub fn new(log: E, data: E) -> Self {
         Self { log: SharedRaftLog::new(log), data }
     }
@@ -43,8 +42,8 @@ impl<E: Engine> RaftLog for SeparateRaftLog<E> {
     }
 }
 
-/// Syncs the data that must be on disk before `batch` is in a separate log: the data of the same step, and all that
-/// rests on entries which the step removes.
+/// Syncs the data that must be on disk before `batch` is written to a separate log: `batch.data`, and the data applied
+/// from any entries that the batch removes.
 pub fn sync_data_first(data: &impl Engine, batch: &LogBatch) -> Result<()> {
     let shortens = batch.ops.iter().any(|op| matches!(op, LogOp::Compact { .. } | LogOp::Remove { .. }));
     if shortens || !batch.data.is_empty() {

@@ -1,13 +1,15 @@
-//! The file `SYNCED`: how much a database or a raft log is known to have on disk. A log that ends early looks the same
-//! after a power cut and after damage. The watermark is the difference: what ends below it was synced, and is lost.
+//! The watermark file `SYNCED`, which records how much of a database or Raft log is known to be on disk. A truncated
+//! log looks the same after a power failure as after corruption. If the log ends below the watermark, synced data was
+//! lost.
 //!
 //! ```text
-//! "NoKVsyn" 01 · four numbers u64le · CRC-32 of all before, u32le
+//! "NoKVsyn" 01 · four numbers u64le · CRC-32 of the preceding bytes, u32le
 //! ```
 //!
-//! It is overwritten in place after a sync, and is seldom synced itself: that would double the cost of a commit. A
-//! killed process leaves it exact. A power cut may leave an older one, which is still a lower bound, or a torn one,
-//! which counts as none. Versions that do not know the file leave it behind as a lower bound, too.
+//! The file is overwritten in place after each sync. It is rarely synced itself, because that would double the cost of
+//! a commit. After a process crash, the watermark is exact. A power failure may leave an older watermark, which is
+//! still a lower bound, or a torn one, which is ignored. Releases that do not update the file also leave a valid lower
+//! bound.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -22,13 +24,13 @@ use crate::{Error, Result};
 const NAME: &str = "SYNCED";
 const MAGIC: &[u8; 8] = b"NoKVsyn\x01";
 
-/// The numbers of a watermark; their meaning is the owner's. All are 0 if nothing is known.
+/// The numbers in a watermark. The database or log defines their meaning. All are 0 if nothing is known.
 pub type Marks = [u64; 4];
 
-/// A directory, and where its watermark is.
+/// The paths of a directory and of its watermark file.
 #[derive(Clone, Debug)]
 pub struct Location {
-    /// Absolute, so that it does not follow the working directory.
+    /// An absolute path, so that a change of the working directory does not affect it.
     pub directory: PathBuf,
     pub watermark: PathBuf,
     /// The directory as the caller named it, for errors.
@@ -36,7 +38,7 @@ pub struct Location {
 }
 
 impl Location {
-    /// A directory that has its watermark inside.
+    /// The location of a directory that contains its own watermark file.
     pub fn of(directory: &Path) -> Result<Self> {
         let name = directory.display().to_string();
         let directory = std::path::absolute(directory)
@@ -44,7 +46,8 @@ impl Location {
         Ok(Self { watermark: directory.join(NAME), directory, name })
     }
 
-    /// A subdirectory whose watermark is beside it, as `SYNCED.name`: that shows if all of it is lost or out of date.
+    /// The location of a subdirectory whose watermark is in the parent directory, as `SYNCED.name`. This detects the
+    /// loss of the whole subdirectory, or its replacement by an older copy.
     pub fn nested(directory: &Path) -> Result<Self> {
         let location = Self::of(directory)?;
         let name = location.directory.file_name().unwrap_or_default().to_string_lossy();
@@ -74,7 +77,7 @@ impl Location {
     }
 }
 
-/// A watermark that is being kept. The default one has no file, for a directory that is only read.
+/// An open watermark. The default value has no file, and is used for read-only directories.
 #[derive(Debug, Default)]
 pub struct Watermark {
     file: Option<File>,
@@ -82,7 +85,7 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// Begins with `marks`. On a full disk there may be no room for the file, and the directory must open without it.
+    /// Opens the file and writes `marks`. Errors are ignored, because the directory must open even on a full disk.
     pub fn open(path: &Path, marks: Marks) -> Self {
         let (file, bytes) = (OpenOptions::new().write(true).create(true).truncate(false).open(path), encode(&marks));
         let file = file.and_then(|file| {
@@ -98,13 +101,13 @@ impl Watermark {
         self.file.is_some()
     }
 
-    /// The present numbers.
+    /// The current numbers.
     #[cfg(feature = "rocksdb")]
     pub fn marks(&self) -> Marks {
         *self.marks.lock()
     }
 
-    /// Changes the numbers. If they cannot be written, the file keeps a lower bound.
+    /// Updates the numbers. Write errors are ignored, because the old contents remain a valid lower bound.
     pub fn raise(&self, change: impl FnOnce(&mut Marks)) {
         let mut marks = self.marks.lock();
         let before = *marks;
@@ -114,7 +117,7 @@ impl Watermark {
         }
     }
 
-    /// Waits until the present numbers are on disk.
+    /// Writes and syncs the current numbers.
     pub fn sync(&self) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
         let marks = self.marks.lock();
@@ -146,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watermark_is_these_bytes_and_a_torn_one_is_none() {
+    fn encoding_is_stable_and_torn_watermarks_are_ignored() {
         let bytes = encode(&[1, 2, 3, 0x0405]);
         assert_eq!((bytes.len(), &bytes[..9], &bytes[32..34]), (44, &b"NoKVsyn\x01\x01"[..], &[5, 4][..]));
         assert_eq!(decode(&bytes), Some([1, 2, 3, 0x0405]));

@@ -1,8 +1,8 @@
-//! One file of the log: written with direct I/O, each write on disk before it returns; read through the page cache.
+//! One file of the log. Writes use direct I/O and are on disk when they return. Reads use the page cache.
 //!
-//! A file is created once, filled with zeros to its size, and used again and again. A write then changes nothing but
-//! the bytes themselves: no length, no allocation, nothing that the file system would have to put into its journal.
-//! That makes a synced write about twice as fast, and half as expensive, as one that makes a file grow.
+//! A file is created once, filled with zeros, and then reused. A write changes neither the file's length nor its block
+//! allocation, so the file system has nothing to journal. Such a synced write is about twice as fast, and half as
+//! expensive, as a write that extends a file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::record::PAGE;
 
-/// Size of the parts in which a new file is filled, so that no other write need wait behind more than one.
+/// A new file is filled in chunks of this size, so that other writes wait for at most one chunk.
 const FILL_BYTES: usize = 256 << 10;
 
 /// A preallocated file that is written with direct I/O.
@@ -23,10 +23,10 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Creates the file, `bytes` long, and syncs its name and its blocks. `filled` is called after each part.
+    /// Creates a file of `bytes` zeros, and syncs the file and its directory. Calls `filled` after each chunk.
     ///
     /// # Errors
-    /// The disk's, or the error that `filled` returns.
+    /// Returns any I/O error, or the error from `filled`.
     pub fn create(path: PathBuf, bytes: u64, filled: impl Fn(&File) -> io::Result<()>) -> io::Result<LogFile> {
         let mut file = OpenOptions::new().write(true).create_new(true).open(&path)?;
         let zeros = vec![0; FILL_BYTES];
@@ -48,10 +48,10 @@ impl LogFile {
     /// Opens an existing file.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any I/O error.
     pub fn open(path: PathBuf) -> io::Result<LogFile> {
         let open = |flags| OpenOptions::new().write(true).custom_flags(flags).open(&path);
-        // Not every file system can write around its cache.
+        // Not every file system supports direct I/O.
         let writes = match open(libc::O_DSYNC | O_DIRECT) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => open(libc::O_DSYNC)?,
             opened => opened?,
@@ -60,29 +60,29 @@ impl LogFile {
         Ok(LogFile { path, writes, reads })
     }
 
-    /// Its path, for messages.
+    /// The file's path, for error messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Puts whole pages, which begin at a page's beginning in memory as well, on disk.
+    /// Writes whole pages at offset `at`, and syncs them. `pages` must be page-aligned in memory.
     ///
     /// # Errors
-    /// The disk's; what is there is then unknown.
+    /// Returns any I/O error. The contents of the pages on disk are then unknown.
     pub fn write(&self, pages: &[u8], at: u64) -> io::Result<()> {
         debug_assert!(pages.len().is_multiple_of(PAGE) && at.is_multiple_of(PAGE as u64), "pages are written whole");
         self.writes.write_all_at(pages, at)
     }
 
-    /// Fills `bytes` from the place `at`.
+    /// Fills `bytes` from offset `at`.
     ///
     /// # Errors
-    /// The disk's, or the file ends before.
+    /// Fails on an I/O error, or if the file is too short.
     pub fn read(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.reads.read_exact_at(bytes, at)
     }
 
-    /// True if it is `bytes` long, as when it was created: one larger write makes it longer.
+    /// True if the file is `bytes` long. A record larger than the file makes the file grow.
     pub fn is_of_size(&self, bytes: u64) -> bool {
         self.reads.metadata().is_ok_and(|metadata| metadata.len() == bytes)
     }
@@ -90,7 +90,7 @@ impl LogFile {
     /// Deletes the file.
     ///
     /// # Errors
-    /// The disk's.
+    /// Returns any I/O error.
     pub fn remove(self) -> io::Result<()> {
         std::fs::remove_file(&self.path)
     }

@@ -1,5 +1,5 @@
-//! The index of the log: the position of every entry, and the state records themselves; in memory, rebuilt from the
-//! files at each start. An operation has the same effect here when it is written and when it is read again.
+//! The in-memory index of the log: the position of every entry, and a copy of each state record. The index is rebuilt
+//! from the files at startup. An operation has the same effect on the index when it is written and when it is replayed.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,9 +8,9 @@ use bytes::Bytes;
 use super::record::{Op, ops};
 use crate::{Error, Result};
 
-/// Bytes that a state record takes beside its own.
+/// The encoding overhead of a state record, in bytes.
 const STATE_OVERHEAD_BYTES: u64 = 13;
-/// And an entry.
+/// The encoding overhead of an entry, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 4;
 /// Maximum gap between the entries of a group; only a damaged log has a larger one.
 const GAP_MAX: u64 = 1 << 20;
@@ -18,13 +18,13 @@ const GAP_MAX: u64 = 1 << 20;
 /// Position of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Slot {
-    /// The file's number; 0 if the entry was not read yet.
+    /// The file's number; 0 if recovery has not read the entry yet.
     pub file: u32,
-    /// Its place there, in bytes.
+    /// The entry's offset in the file, in bytes.
     pub at: u32,
-    /// Its length, in bytes.
+    /// The entry's length, in bytes.
     pub len: u32,
-    /// CRC-32 of it.
+    /// The CRC-32 of the entry.
     pub checksum: u32,
 }
 
@@ -36,7 +36,7 @@ impl Slot {
 
 const NOT_READ: Slot = Slot { file: 0, at: 0, len: 0, checksum: 0 };
 
-/// All groups.
+/// The index of all Raft groups.
 #[derive(Debug, Default)]
 pub struct Index {
     groups: HashMap<u64, Group>,
@@ -48,11 +48,11 @@ struct Group {
     /// Index of the first of `slots`.
     first: u64,
     slots: VecDeque<Slot>,
-    /// And the file that it is in.
+    /// The state record, and the number of the file that contains it.
     state: Option<(Bytes, u32)>,
 }
 
-/// Bytes of each file that are still needed.
+/// The number of live bytes in each file.
 #[derive(Debug, Default)]
 struct Live {
     /// Number of the oldest file.
@@ -80,7 +80,7 @@ impl Live {
 }
 
 impl Index {
-    /// The log goes on in file `number`.
+    /// Registers `number` as the newest file of the log.
     pub fn begin_file(&mut self, number: u32) {
         if self.live.bytes.is_empty() {
             self.live.oldest = number;
@@ -100,10 +100,10 @@ impl Index {
         (self.live.bytes.front().copied().unwrap_or(0), self.live.bytes.iter().sum())
     }
 
-    /// Applies the operations of `payload`, which begins at `at` in `file`.
+    /// Applies the operations of `payload`, which is stored at offset `at` in `file`.
     ///
     /// # Errors
-    /// It is none, or does not go with what was before it.
+    /// [`Error::Corrupt`] if the payload is invalid, or leaves too large a gap between entries.
     pub fn apply(&mut self, payload: &[u8], file: u32, at: u32) -> Result<()> {
         for op in ops(payload) {
             self.apply_op(op?, file, at)?;
@@ -175,7 +175,7 @@ impl Index {
     /// Checks that nothing is missing once the log has been read to its end.
     ///
     /// # Errors
-    /// An entry or a record is missing.
+    /// [`Error::Corrupt`] if an entry is missing.
     pub fn check_whole(&self) -> Result<()> {
         let is_whole = self.groups.values().all(|group| group.slots.iter().all(|slot| *slot != NOT_READ));
         is_whole.then_some(()).ok_or(Error::Corrupt { what: "raft log: an entry is missing" })
@@ -186,7 +186,7 @@ impl Index {
         self.groups.contains_key(&group)
     }
 
-    /// First and last entry of `group`.
+    /// The first and last entry index of `group`.
     pub fn bounds(&self, group: u64) -> Option<(u64, u64)> {
         let group = self.groups.get(&group).filter(|group| !group.slots.is_empty())?;
         Some((group.first, group.end() - 1))
@@ -197,8 +197,8 @@ impl Index {
         Some(self.groups.get(&group)?.state.as_ref()?.0.clone())
     }
 
-    /// Positions of the entries `low..high`, up to the one that would make their bytes exceed `bytes_max`, but the
-    /// first in any case. `None` if one is missing.
+    /// The positions of the entries `low..high`, up to a total size of `bytes_max`, but including at least the first
+    /// entry. Returns `None` if an entry is missing.
     pub fn slots(&self, group: u64, low: u64, high: u64, bytes_max: u64) -> Option<Vec<Slot>> {
         let (mut slots, mut bytes) = (Vec::new(), 0u64);
         let group = self.groups.get(&group)?;
@@ -213,13 +213,13 @@ impl Index {
         Some(slots)
     }
 
-    /// The groups that have something in the oldest file, for [`Index::oldest_run`].
+    /// The ids of all groups.
     pub fn groups(&self) -> Vec<u64> {
         self.groups.keys().copied().collect()
     }
 
-    /// Records of `group` in the oldest file: its state record, if it is there; and the last run of entries, of about
-    /// `bytes_max` bytes at most.
+    /// Returns what `group` has in the oldest file: its state record, if that is stored there, and its last run of
+    /// consecutive entries there, limited to about `bytes_max` bytes.
     pub fn oldest_run(&self, group: u64, bytes_max: u64) -> (Option<Bytes>, Option<(u64, Vec<Slot>)>) {
         let Some(group) = self.groups.get(&group) else { return (None, None) };
         let oldest = self.live.oldest;
@@ -265,7 +265,7 @@ impl Group {
         }
     }
 
-    /// Extends the entries up to `end`, with unread ones if need be.
+    /// Extends the slots forward to `end` with `NOT_READ` placeholders.
     fn reach(&mut self, end: u64) -> Result<()> {
         check_gap(end.saturating_sub(self.end()))?;
         while self.end() < end {
@@ -274,7 +274,7 @@ impl Group {
         Ok(())
     }
 
-    /// Extends the entries down to `first`, with unread ones if need be.
+    /// Extends the slots backward to `first` with `NOT_READ` placeholders.
     fn reach_back(&mut self, first: u64) -> Result<()> {
         check_gap(self.first.saturating_sub(first))?;
         while self.first > first {
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn any_operations_are_taken_in_or_refused() {
+    fn applying_arbitrary_operations_never_panics() {
         let mut random = fastrand::Rng::with_seed(3);
         let (mut taken, mut refused) = (0, 0);
         for _ in 0..2_000 {

@@ -1,5 +1,5 @@
-//! The open log: records are added to its end in memory, and written to disk by the first caller that needs a sync,
-//! together with what others have added by then (group commit).
+//! Writes, syncs and reads the log. Records are appended in memory. The first caller that needs a sync writes them to
+//! disk, together with the records that other callers have appended by then (group commit).
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -20,20 +20,20 @@ use crate::failure::Failure;
 use crate::watermark::Watermark;
 use crate::{Error, LogEntry, LogOp, Result};
 
-/// Unsynced bytes above which they are written to disk.
-const WAITING_BYTES_MAX: usize = 1 << 20;
+/// A write forces a sync if more than this many bytes are unwritten.
+const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
-/// The log without its keeper thread.
+/// The log, shared by its callers and the background thread (the keeper) that prepares and recycles files.
 #[derive(Debug)]
 pub struct Log {
     pub(super) directory: PathBuf,
     pub(super) options: FileLogOptions,
     pub(super) state: Mutex<State>,
-    /// Wakes the keeper: there may be something to do.
+    /// Wakes the keeper thread when it may have work.
     pub(super) work: Condvar,
-    /// Held while a file is recycled. Taken before `writing`.
+    /// Held while a file is recycled. Lock order: before `writing`.
     pub(super) freeing: Mutex<()>,
-    /// Held while anything is written. Taken before `state`.
+    /// Held during disk writes. Lock order: before `state`.
     writing: Mutex<()>,
     failure: Failure,
     watermark: Watermark,
@@ -43,17 +43,17 @@ pub struct Log {
 #[derive(Debug)]
 pub struct State {
     pub(super) index: Index,
-    /// Oldest first. The last one is written to.
+    /// The files in use, oldest first. Records are appended to the last file.
     pub(super) files: VecDeque<UsedFile>,
     tail: Tail,
     salt: u32,
-    /// Pages to be written before the tail.
+    /// Unwritten pages of earlier files, which must be written before the tail.
     waiting: Vec<(Arc<LogFile>, Taken)>,
     /// File and offset up to which everything is on disk.
     synced: (u32, u64),
     /// Number of the next record.
     next_record: u64,
-    /// Files for later use.
+    /// Preallocated files that are ready for use.
     pub(super) spare: Vec<LogFile>,
     /// Files that are no longer in use, but perhaps still being read.
     pub(super) retired: Vec<Arc<LogFile>>,
@@ -71,10 +71,10 @@ pub struct UsedFile {
 }
 
 impl Log {
-    /// The log behind what `index` and `files` hold; begins a file.
+    /// Creates the log from the recovered `index` and `files`, and starts a new file for appends.
     ///
     /// # Errors
-    /// The disk's.
+    /// [`Error::Disk`] if the file cannot be created.
     pub(super) fn begin(
         directory: PathBuf,
         options: FileLogOptions,
@@ -104,10 +104,10 @@ impl Log {
         Ok(log)
     }
 
-    /// Adds `ops` as one record; with `sync`, returns when it is on disk.
+    /// Appends `ops` as one record. With `sync`, returns only when the record is on disk.
     ///
     /// # Errors
-    /// [`Error::Disk`]: nothing can be written any more.
+    /// [`Error::Disk`]. All later writes fail too.
     pub fn write(&self, ops: &[LogOp], sync: bool) -> Result<()> {
         let mut state = self.state.lock();
         self.failure.check()?;
@@ -119,7 +119,7 @@ impl Log {
                 && state.index.bounds(*group).is_some_and(|(_, last)| last + 1 < first)
                 && !ops.iter().take(place).any(|earlier| earlier.group() == *group)
             {
-                // What would have a gap behind it is of no use.
+                // The new entries would leave a gap after the existing entries, so discard the existing entries.
                 record::put_compact(&mut payload, *group, first);
             }
             record::put_op(&mut payload, op);
@@ -130,7 +130,7 @@ impl Log {
         if ops.iter().any(|op| matches!(op, LogOp::Compact { .. } | LogOp::Remove { .. })) && self.has_surplus(&state) {
             self.work.notify_one();
         }
-        let (end, waits) = (state.end(), state.tail.waiting() > WAITING_BYTES_MAX);
+        let (end, waits) = (state.end(), state.tail.waiting() > UNWRITTEN_BYTES_MAX);
         let is_keeper_behind = self.is_keeper_behind(&state);
         drop(state);
         if is_keeper_behind {
@@ -139,7 +139,7 @@ impl Log {
         if sync || waits { self.sync(end) } else { Ok(()) }
     }
 
-    /// Adds a record.
+    /// Appends a record in memory and updates the index.
     pub(super) fn add(&self, state: &mut State, payload: &[u8]) -> Result<()> {
         if payload.is_empty() {
             return Ok(());
@@ -158,8 +158,9 @@ impl Log {
         Ok(())
     }
 
-    /// Fills the last page before it is written, if another write of this size would not fit into its rest. The next
-    /// write then need not repeat the page. Padding is smaller than the write that it ends.
+    /// Pads the last page before it is written, if another write of the same size would not fit in the rest of the
+    /// page. The next write then does not rewrite this page. The padding is always smaller than the write that it
+    /// follows.
     fn pad(&self, state: &mut State) -> Result<()> {
         let page_end = state.tail.end().next_multiple_of(PAGE as u64);
         let rest = (page_end - state.tail.end()) as usize;
@@ -169,7 +170,7 @@ impl Log {
         record::padding(rest).map_or(Ok(()), |payload| self.add(state, &payload))
     }
 
-    /// Switches to another file. Unwritten records of the one before are written first, by the next writer.
+    /// Switches to a new file. The next sync writes the unwritten records of the previous file first.
     fn begin_file(&self, state: &mut State) -> Result<()> {
         if let (Some(taken), Some(last)) = (state.tail.take(), state.files.back()) {
             state.waiting.push((last.file.clone(), taken));
@@ -191,7 +192,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes a file; `filled` as for [`LogFile::create`].
+    /// Creates a file. See [`LogFile::create`] for `filled`.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -200,7 +201,7 @@ impl Log {
         LogFile::create(path, self.options.file_bytes, filled).map_err(|error| self.failed(&error))
     }
 
-    /// Waits until everything up to the offset `end` of a file is on disk.
+    /// Syncs the log at least up to `end`, which is a file number and an offset.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -232,7 +233,7 @@ impl Log {
         Ok(())
     }
 
-    /// Waits until everything is on disk.
+    /// Syncs the whole log.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -247,20 +248,20 @@ impl Log {
         self.watermark.sync().map_err(|error| self.failed(&error))
     }
 
-    /// Records that writing failed, once and for all.
+    /// Records an I/O error as the log's permanent failure, and returns the first failure.
     pub(super) fn failed(&self, error: &io::Error) -> Error {
         self.fail(Error::Disk(format!("raft log in {}: {error}", self.directory.display())))
     }
 
-    /// Fails every later write with this error, or with an earlier one.
+    /// Makes all later writes fail with `error`, unless there was an earlier failure. Returns the first failure.
     pub(super) fn fail(&self, error: Error) -> Error {
         self.failure.remember(error)
     }
 
-    /// As `RaftLog::entries`.
+    /// Implements `RaftLog::entries`.
     ///
     /// # Errors
-    /// As there.
+    /// Fails if an entry is missing, is corrupt or cannot be read.
     pub fn entries(&self, group: u64, low: u64, high: u64, bytes_max: u64) -> Result<Vec<LogEntry>> {
         let missing = Error::Corrupt { what: "raft log: an entry is missing" };
         let slots = self.state.lock().index.slots(group, low, high, bytes_max);
@@ -271,7 +272,7 @@ impl Log {
         Ok((low..).zip(read).map(|(index, encoded)| LogEntry { index, encoded }).collect())
     }
 
-    /// Entries from `low` on, whose last known positions are `slots`.
+    /// Reads the entries from index `low` on, given their last known positions `slots`.
     pub(super) fn read(&self, group: u64, low: u64, slots: &[Slot]) -> Result<Vec<Bytes>> {
         let mut read = Vec::with_capacity(slots.len());
         for (index, slot) in (low..).zip(slots) {
@@ -290,7 +291,7 @@ impl Log {
                 state = self.state.lock();
             }
             let Some(file) = state.file(slot.file) else {
-                // It was moved meanwhile.
+                // The file was recycled concurrently. Look up the entry's new position.
                 let found = state.index.slots(group, index, index + 1, 0).and_then(|slots| slots.first().copied());
                 match found {
                     Some(now) if now != slot => slot = now,
@@ -319,7 +320,7 @@ impl State {
         self.files.front().map_or(0, |first| first.number)
     }
 
-    /// Name of the next new file.
+    /// Allocates the number for the name of a new file.
     pub(super) fn new_name(&mut self) -> u64 {
         self.next_name += 1;
         self.next_name - 1

@@ -1,34 +1,28 @@
-//! The raft log in files of its own beside the data engine: an append is on disk after one write that changes nothing
-//! but bytes, and compacting a log costs nothing until its files are recycled.
+//! The Raft log in dedicated files, separate from the data engine. A synced append is one write to a preallocated file,
+//! with no change of file metadata. Compaction does no work on the old files until they are recycled.
 //!
 //! ```text
-//!   write(ops) ─► record ─► the end of the log, in memory ─(sync)─► one direct write of whole pages
-//!                   └─► index: group, entry ─► file, place
+//!   write(ops) ─► record ─► in-memory tail of the log ─(sync)─► one direct write of whole pages
+//!                   └─► index: (group, entry index) ─► (file, offset)
 //!
-//!   files, oldest first:  [ head │ record record … ] [ head │ … ] [ head │ record …      ] ◄─ written to
-//!                              │ keeper: moves what still counts to the end, zeroes the head
-//!                              └────────────────────────────────► spare, used again
+//!   files, oldest first:  [ header │ record record … ] [ header │ … ] [ header │ record …    ] ◄─ appends
+//!                              │ keeper: moves the live records to the end of the log, zeroes the header
+//!                              └────────────────────────────────► spare file, reused later
 //! ```
 //!
-//! | file | what |
-//! | --- | --- |
-//! | `record.rs` | the bytes: heads, records, operations |
-//! | `file.rs`, `tail.rs` | a file that is written directly; the end of the log in memory |
-//! | `index.rs` | where every entry is |
-//! | `log.rs` | writing, syncing and reading |
-//! | `salvage.rs` | reading what is left of a damaged log |
-//! | `open.rs`, `keep.rs` | reading it again at a start; the thread that makes files ready and uses old ones again |
+//! A record is *live* while the index refers to it. The *keeper* is the background thread that preallocates files and
+//! recycles old ones.
 //!
 //! # Invariants
-//! 1. Records are numbered without a gap, and a file is on disk before the next one is written to. So what a crash
-//!    leaves is the beginning of the log: it ends with the record behind which one is torn or missing.
-//! 2. Checksums depend on a number drawn for each use of a file, and a start never writes to a file of an earlier life:
-//!    nothing that a crash or an earlier use left behind passes for a record.
-//! 3. Only the oldest file is given up, when nothing in it counts and all that was moved is on disk. So the files from
-//!    any one on say the same of everything that still counts: whatever undid something lies behind it.
-//! 4. Pages are written whole, with the synced bytes that they begin with as they were.
-//! 5. The watermark has the number behind the last synced record, and the numbers of the oldest and the newest file. It
-//!    is on disk before the oldest file is given up.
+//! 1. Records are numbered consecutively, and a file is completely on disk before the next file is written. A crash
+//!    therefore leaves a prefix of the log, which ends before the first torn or missing record.
+//! 2. Checksums depend on a random salt that is chosen for each use of a file, and a restarted log never appends to a
+//!    file of an earlier run. Bytes left by a crash or by an earlier use are therefore never mistaken for a record.
+//! 3. Only the oldest file is recycled, and only after its live records have been moved and synced. A record always
+//!    comes after the records that it overrides, so recycling never makes an overridden record live again.
+//! 4. Pages are written whole. Rewriting a partly filled page does not change its synced bytes.
+//! 5. The watermark holds the number after that of the last synced record, and the numbers of the oldest and newest
+//!    files. The watermark is synced before the oldest file is recycled.
 
 mod file;
 mod index;
@@ -53,11 +47,11 @@ use log::Log;
 pub use open::RecoveredLog;
 pub use salvage::{raft_log_file, salvage_raft_log};
 
-/// Options of the log in files.
+/// Options of a [`FileRaftLog`].
 #[derive(Clone, Debug)]
 pub struct FileLogOptions {
-    /// Size of a file, in bytes; a multiple of 4,096 below 4 GiB. The log takes at least about five of them, or three
-    /// times what counts in it. Default 16 MiB.
+    /// The size of a file in bytes: a multiple of 4,096 below 4 GiB. The log uses about five files or three times the
+    /// size of its live records, whichever is larger. Default 16 MiB.
     pub file_bytes: u64,
 }
 
@@ -67,7 +61,8 @@ impl Default for FileLogOptions {
     }
 }
 
-/// A [`RaftLog`] in files, for regions whose data is in `E`. A step's changes to the data are synced before the log.
+/// A [`RaftLog`] in files, for regions whose data is in `E`. The data writes of a batch are synced before its log
+/// records are written.
 #[derive(Debug)]
 pub struct FileRaftLog<E: Engine> {
     data: E,
@@ -76,12 +71,12 @@ pub struct FileRaftLog<E: Engine> {
 }
 
 impl<E: Engine> FileRaftLog<E> {
-    /// Opens the log in `directory`, created if it is missing, for regions whose data is in `data`. No other process
-    /// may use the directory. Reads all of it.
+    /// Opens or creates the log in `directory`, for regions whose data is in `data`. Reads the whole log. No other
+    /// process may use the directory.
     ///
     /// # Errors
-    /// [`Error::Open`] if the directory is no log of ours, [`Error::Disk`]; [`Error::Corrupt`] and
-    /// [`Error::CorruptFile`] if something is missing that was on disk.
+    /// [`Error::Open`] if the directory is not a NoKV Raft log, [`Error::Disk`] on an I/O error, and [`Error::Corrupt`]
+    /// or [`Error::CorruptFile`] if synced data is missing.
     pub fn open(directory: impl AsRef<Path>, options: &FileLogOptions, data: E) -> Result<Self> {
         Self::resume(RecoveredLog::at(Location::of(directory.as_ref())?)?, options, data)
     }
@@ -131,10 +126,10 @@ impl<E: Engine> Drop for FileRaftLog<E> {
         self.log.state.lock().is_closing = true;
         self.log.work.notify_one();
         if let Some(keeper) = self.keeper.take() {
-            // If it panicked, its message is on the process's error stream.
+            // If the thread panicked, the message has already been printed to standard error.
             let _ = keeper.join();
         }
-        // Nobody was promised what is not synced.
+        // The error can be ignored, because unsynced writes were never reported as durable.
         let _ = self.log.sync_all();
     }
 }

@@ -1,22 +1,22 @@
-//! The bytes of a log's files, which are on disk for good: the head of a file, the frame of a record, the operations in
-//! it. All numbers are little-endian; `docs/design/on-disk.md` shows them.
+//! The on-disk format of the log: file headers, record frames, and the operations in a record. The format must stay
+//! compatible. All numbers are little-endian; see `docs/design/on-disk.md`.
 
 use bytes::Buf;
 
 use crate::{Error, LogOp, Result};
 
-/// Page size: the unit that a disk writes whole and of which a direct write must be a multiple; a file's head takes
-/// one.
+/// The page size. A disk writes a page atomically, and a direct write must consist of whole pages. A file's header
+/// occupies one page.
 pub const PAGE: usize = 4_096;
-/// Before each record's payload: checksum u32, length of the payload u32, number of the record u64.
+/// The size of the frame before each payload: checksum (u32), payload length (u32) and record number (u64).
 pub const FRAME_BYTES: usize = 16;
 
-/// The group that padding names. No region has this id.
+/// The group id used in padding records. No region has this id.
 pub const PADDING_GROUP: u64 = 0;
 /// Size of the shortest padding: a frame, an empty state and a removal.
 const PADDING_BYTES_MIN: usize = FRAME_BYTES + 13 + 17;
 
-/// Upper bound of an index; no log comes so far, and sums stay within their type.
+/// The upper bound of an entry index. No real log reaches it, and it keeps index arithmetic from overflowing.
 const INDEX_MAX: u64 = 1 << 62;
 
 const MAGIC: &[u8; 8] = b"NoKVlog\x01";
@@ -28,19 +28,19 @@ const COMPACT: u8 = 3;
 const REMOVE: u8 = 4;
 const MOVE: u8 = 5;
 
-/// Head of a file: the contents of its first page.
+/// The header of a file, stored in its first page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Position of the file in the log; from 1, each one more than the one before it.
+    /// The file's position in the log. Files are numbered consecutively from 1.
     pub number: u32,
-    /// Drawn for this use of the file: checksums depend on it, so that nothing of an earlier use passes for a record.
+    /// A random checksum seed for this use of the file, so that records from an earlier use fail their checksums.
     pub salt: u32,
-    /// Number of its first record.
+    /// The number of the file's first record.
     pub first_record: u64,
 }
 
 impl Head {
-    /// A page with this head.
+    /// Encodes the header as a page.
     pub fn encode(&self) -> [u8; PAGE] {
         let mut page = [0; PAGE];
         let number = self.number.to_le_bytes();
@@ -52,7 +52,7 @@ impl Head {
         page
     }
 
-    /// The head that the file's beginning has; `None` if the file is not in use, or its head was never wholly written.
+    /// Decodes the header at the start of `file`. Returns `None` if the file is unused or its header is incomplete.
     pub fn decode(file: &[u8]) -> Option<Head> {
         let (bytes, mut checksum) = file.get(..HEAD_BYTES)?.split_at_checked(HEAD_BYTES - 4)?;
         let mut rest = bytes.strip_prefix(MAGIC)?;
@@ -65,7 +65,7 @@ impl Head {
     }
 }
 
-/// The frame of a record whose payload this is.
+/// Builds the frame of the record with this `number` and `payload`.
 pub fn frame(salt: u32, number: u64, payload: &[u8]) -> [u8; FRAME_BYTES] {
     let mut frame = [0; FRAME_BYTES];
     let length = u32::try_from(payload.len()).expect("the log's bound on a write is far below 4 GiB");
@@ -75,7 +75,7 @@ pub fn frame(salt: u32, number: u64, payload: &[u8]) -> [u8; FRAME_BYTES] {
     frame
 }
 
-/// The payload of the record `number` at the beginning of `bytes`; `None` if there is none, or not the whole of it.
+/// Returns the payload of record `number` at the start of `bytes`, or `None` if the record is missing or damaged.
 pub fn payload_at(salt: u32, number: u64, bytes: &[u8]) -> Option<&[u8]> {
     let (frame, rest) = bytes.split_at_checked(FRAME_BYTES)?;
     let (mut checksum, described) = frame.split_at_checked(4)?;
@@ -107,7 +107,7 @@ pub fn put_op(payload: &mut Vec<u8>, op: &LogOp) {
     }
 }
 
-/// Adds to a payload that entries below `to` are removed.
+/// Adds an operation to a payload that removes the entries below `to`.
 pub fn put_compact(payload: &mut Vec<u8>, group: u64, to: u64) {
     put(payload, COMPACT, group, &to.to_le_bytes());
 }
@@ -118,8 +118,9 @@ pub fn put_state(payload: &mut Vec<u8>, group: u64, state: &[u8]) {
     payload.extend_from_slice(state);
 }
 
-/// The payload of a record that takes `bytes` with its frame, and has no effect if [`PADDING_GROUP`] is empty: a state
-/// and its removal, which every release can read. `None` if no such record is that short.
+/// Builds the payload of a padding record whose size, including the frame, is `bytes`. The payload writes and then
+/// removes a state record of [`PADDING_GROUP`], so every release can read it, and it has no effect if that group is
+/// empty. Returns `None` if `bytes` is too small.
 pub fn padding(bytes: usize) -> Option<Vec<u8>> {
     let zeros = [0; PAGE].get(..bytes.checked_sub(PADDING_BYTES_MIN)?)?;
     let mut payload = Vec::with_capacity(bytes);
@@ -128,7 +129,7 @@ pub fn padding(bytes: usize) -> Option<Vec<u8>> {
     Some(payload)
 }
 
-/// Adds moved entries to a payload: they stand in an old file as well, and from now on count here.
+/// Adds entries that are moved from an old file to a payload. The new copies supersede the old ones.
 pub fn put_moved<'a>(payload: &mut Vec<u8>, group: u64, first: u64, entries: impl ExactSizeIterator<Item = &'a [u8]>) {
     put_run(payload, MOVE, group, first, entries);
 }
@@ -158,16 +159,16 @@ fn length_of(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).expect("entries are far below 4 GiB").to_le_bytes()
 }
 
-/// An operation as a record has it.
+/// An operation decoded from a record.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Op<'a> {
-    /// Entries from `first` on, each with its place in the payload; nothing follows them.
+    /// Appends entries from index `first` on, and removes all later entries. Each entry has its offset in the payload.
     Append {
         group: u64,
         first: u64,
         entries: Vec<(usize, &'a [u8])>,
     },
-    /// The same, with others before and behind as they are.
+    /// Relocates entries from index `first` on. Earlier and later entries are unchanged.
     Move {
         group: u64,
         first: u64,
@@ -190,7 +191,7 @@ pub enum Op<'a> {
 /// The operations of a payload, in order.
 ///
 /// # Errors
-/// [`Error::Corrupt`]: its checksum was right, so another program wrote it.
+/// [`Error::Corrupt`] for an invalid operation. The checksum has already matched, so another program wrote the record.
 pub fn ops(payload: &[u8]) -> impl Iterator<Item = Result<Op<'_>>> {
     let mut rest = payload;
     std::iter::from_fn(move || {
@@ -241,7 +242,7 @@ mod tests {
     use crate::LogEntry;
 
     #[test]
-    fn a_head_is_these_bytes() {
+    fn header_encoding_is_stable() {
         let head = Head { number: 0x0102, salt: 0x0304, first_record: 0x0506 };
         let page = head.encode();
         let expected = b"NoKVlog\x01\x02\x01\0\0\x04\x03\0\0\x06\x05\0\0\0\0\0\0";
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_these_bytes() {
+    fn record_encoding_is_stable() {
         let entries = vec![LogEntry { index: 9, encoded: Bytes::from_static(b"ab") }];
         let mut payload = Vec::new();
         put_op(&mut payload, &LogOp::Append { group: 7, entries, stale_last: 0 });
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused() {
+    fn decoding_arbitrary_bytes_never_panics() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut refused = 0;
         for _ in 0..20_000 {

@@ -1,11 +1,11 @@
-//! The end of the log in memory: the bytes that are not on disk yet, and the part of the last page that is. Pages are
-//! always written whole, so that nothing has to be read before a part of one can be written.
+//! The in-memory tail of the log: the bytes that are not on disk yet, and the already written part of the last page.
+//! Keeping that part allows whole pages to be written without reading them first.
 
 use super::record::PAGE;
 
 const CAPACITY_BYTES: usize = 64 << 10;
 
-/// Bytes of one file from the beginning of a page on.
+/// The last bytes of a file, starting at a page boundary.
 #[derive(Debug)]
 pub struct Tail {
     pages: Pages,
@@ -13,14 +13,14 @@ pub struct Tail {
     at: u64,
     /// Number of bytes that are on disk, or being written.
     taken: usize,
-    /// Memory for the next ones.
+    /// A spare buffer for the next pages.
     free: Option<Pages>,
 }
 
-/// Bytes in memory aligned to a page.
+/// A page-aligned buffer.
 #[derive(Debug)]
 pub struct Pages {
-    /// Buffer. Never grows, since it would move.
+    /// The allocation. It is never resized, because moving it would break the alignment.
     memory: Vec<u8>,
     /// Offset of the first page in the buffer.
     skipped: usize,
@@ -32,7 +32,7 @@ pub struct Pages {
 pub struct Taken {
     /// The pages.
     pub pages: Pages,
-    /// Their offset in the file.
+    /// The offset of the pages in the file.
     pub at: u64,
 }
 
@@ -68,13 +68,13 @@ impl Pages {
         self.memory.get(self.skipped..self.skipped + self.len).expect("within the memory")
     }
 
-    /// Fills the last page with zeros behind the bytes.
+    /// Fills the rest of the last page with zeros.
     fn fill(&mut self) {
         let (from, to) = (self.skipped + self.len, self.skipped + self.len.next_multiple_of(PAGE));
         self.memory.get_mut(from..to).expect("capacities are whole pages").fill(0);
     }
 
-    /// Whole pages: the bytes and what is behind them.
+    /// The contents, extended to a whole number of pages.
     pub fn whole(&self) -> &[u8] {
         self.memory.get(self.skipped..self.skipped + self.len.next_multiple_of(PAGE)).expect("within the memory")
     }
@@ -96,12 +96,12 @@ impl Tail {
         self.pages.len - self.taken
     }
 
-    /// Adds bytes.
+    /// Appends `bytes`.
     pub fn extend(&mut self, bytes: &[u8]) {
         self.pages.extend(bytes);
     }
 
-    /// Takes all unwritten bytes, if there are any. Later ones begin behind them.
+    /// Takes the pages that contain unwritten bytes, if any. The tail keeps a copy of the last partial page.
     pub fn take(&mut self) -> Option<Taken> {
         if self.waiting() == 0 {
             return None;

@@ -41,8 +41,8 @@ fn what_reached_the_disk<'j>(mut tables: Tables, journal: impl Iterator<Item = &
         let mut written = WriteBatch::new();
         let mut takes_all = (number + 1) % BATCHES_WAITING_MAX == 0;
         for op in WriteOps::new(encoded).flatten() {
-            takes_all |= op.ends_waiting();
-            let batch = if op.may_wait() { &mut waiting } else { &mut written };
+            takes_all |= op.forces_write_back();
+            let batch = if op.is_deferrable() { &mut waiting } else { &mut written };
             match op {
                 WriteOp::Put { cf, key, value } => batch.put(cf, key, value),
                 WriteOp::Delete { cf, key } => batch.delete(cf, key),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::cursor::MemoryCursor;
 use super::tables::Tables;
-use crate::read_cache::Moment;
+use crate::read_cache::WriteBounds;
 use crate::{CacheView, Cf, Error, KeyRange, ReadCache, ReadView, Result};
 
 /// Read view of a [`MemoryEngine`](crate::MemoryEngine).
@@ -16,7 +16,7 @@ pub struct MemoryView {
     /// `None`: the handle was dead when the view was taken.
     tables: Option<Tables>,
     /// The read cache, and the moment of the tables.
-    cache: Option<(Arc<ReadCache>, Moment)>,
+    cache: Option<(Arc<ReadCache>, WriteBounds)>,
 }
 
 impl MemoryView {

@@ -1,14 +1,15 @@
-//! Gaps: ranges of `Cf::Write` in which a scan has found only history. Later scans leave them out, and extend them.
+//! Gaps: ranges of `Cf::Write` in which a scan found only obsolete records. Later scans skip and extend the gaps.
 //!
 //! ```text
 //!   a: Put Put Put   b: Delete Put   (tombstones)   c: Lock Lock Put
 //!         └───────────────────── gap ───────────────────────────┘
 //! ```
 //!
-//! A put or deletion that is written into a gap cuts it, from the beginning of its key up to its record. Scans keep
-//! what they find as pieces of their own: joined to the rest, it would close the whole gap to every reader that is a
-//! moment older. Two pieces are joined once the younger ones beside them outweigh them. So a gap has a logarithmic
-//! number of pieces, and a reader that is behind pays in proportion to how far.
+//! A put or deletion that is written into a gap removes the range from the start of its key through its record.
+//!
+//! Each scan stores its result as a separate piece. Merging the piece immediately would make the whole gap unusable for
+//! slightly older readers. Two adjacent pieces are merged once the newer pieces near them save at least as many steps.
+//! A gap therefore has a logarithmic number of pieces, and an older reader's extra work is proportional to its lag.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -16,41 +17,42 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use bytes::Bytes;
 
 use super::record::{Written, between_keys, is_change};
-use super::{Moment, ReadCacheStatistics};
+use super::{ReadCacheStatistics, WriteBounds};
 use crate::KeyRange;
 use crate::failpoint::{self, KEEP_GAP_AT_WRITE, KEEP_OUTDATED_GAPS};
 
-/// Memory that a piece, and a recent change, take besides their keys.
+/// The memory overhead of a piece and of a recent change, excluding their keys.
 const PIECE_BYTES: usize = 192;
 const RECENT_BYTES: usize = 48;
-/// Share of the memory for recent changes.
+/// Recent changes may use the memory limit divided by this number.
 const RECENT_SHARE: usize = 4;
-/// Pieces that one search looks at, which bounds the time that the writer is kept waiting.
+/// The maximum number of pieces that one search examines. It bounds how long a search blocks the writer.
 const PIECES_SEARCHED_MAX: usize = 64;
 
-/// A range whose records make no difference to readers at `floor_ts` and above. Each of them is a lock record or a
-/// rollback mark; or is older than a change of its key at or below `floor_ts`; or is a deletion at or below `floor_ts`
-/// that is in the gap together with all older records of its key.
+/// A range that readers at or above `floor_ts` can skip. Every record in the range is one of the following:
+/// - a record of kind `Lock` or `Rollback`;
+/// - a record older than a put or deletion of the same key at or below `floor_ts`;
+/// - a deletion at or below `floor_ts`, if all older records of its key are also in the gap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// First position, inclusive.
+    /// The inclusive start of the gap.
     pub start: Bytes,
-    /// First position behind it; empty = to the end.
+    /// The exclusive end of the gap; empty if there is no upper bound.
     pub end: Bytes,
-    /// The lowest timestamp at which it may be skipped.
+    /// The lowest read timestamp at which the gap may be skipped.
     pub floor_ts: u64,
 }
 
-/// A gap, or one of several that follow each other. Each is a [`Gap`] by itself.
+/// A stored part of a gap. Each piece is a valid [`Gap`] by itself.
 #[derive(Clone, Debug)]
 struct Piece {
     end: Bytes,
     floor_ts: u64,
-    /// The write from which on it holds.
+    /// The number of the first write from which the piece is valid.
     since: u64,
-    /// Higher for younger pieces.
+    /// The creation order: newer pieces have higher numbers.
     serial: u64,
-    /// Steps that it saves, by estimate.
+    /// The estimated number of cursor steps that the piece saves.
     weight: u64,
     starts_at_cut: bool,
     ends_at_cut: bool,
@@ -58,15 +60,15 @@ struct Piece {
 
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
-    /// By their starts; none overlaps another.
+    /// The pieces by start key. They do not overlap.
     pieces: BTreeMap<Bytes, Piece>,
     pieces_bytes: usize,
     bytes_max: usize,
     steps_min: u64,
     serial: u64,
     skipped: u64,
-    /// The positions of all puts and deletions after write `recent_after`, with their writes, the oldest first: a scan
-    /// reports what its view showed, and these may have come since.
+    /// The write number and key of every put and deletion after write `recent_after`, oldest first. A gap that a scan
+    /// reports is checked against the changes made after the scan took its view.
     recent: VecDeque<(u64, Box<[u8]>)>,
     recent_after: u64,
     recent_bytes: usize,
@@ -90,7 +92,7 @@ impl Gaps {
 
     pub(super) fn resize(&mut self, bytes_max: usize, steps_min: u64) {
         (self.bytes_max, self.steps_min) = (bytes_max, steps_min);
-        self.make_room();
+        self.evict();
     }
 
     pub(super) fn add_to(&self, statistics: &mut ReadCacheStatistics) {
@@ -139,9 +141,9 @@ impl Gaps {
         Some(Gap { start: start.clone(), end: last.end.clone(), floor_ts })
     }
 
-    /// Keeps a gap that a view has shown, without what was written after the view's `applied`.
-    pub(super) fn keep(&mut self, range: KeyRange<'_>, floor_ts: u64, weight: u64, moment: Moment) {
-        let Moment { applied, announced } = moment;
+    /// Stores a gap that a view found, except for the keys that were written after the view's `applied`.
+    pub(super) fn keep(&mut self, range: KeyRange<'_>, floor_ts: u64, weight: u64, moment: WriteBounds) {
+        let WriteBounds { applied, announced } = moment;
         if applied < self.recent_after || !is_before(range.start, range.end) {
             return;
         }
@@ -161,7 +163,7 @@ impl Gaps {
         }
         self.recent = recent;
         self.join_within(range);
-        self.make_room();
+        self.evict();
     }
 
     pub(super) fn announce(&mut self, written: &Written<'_>, number: u64) {
@@ -170,7 +172,7 @@ impl Gaps {
         }
         if !failpoint::is_on(KEEP_GAP_AT_WRITE) {
             self.cut(written);
-            self.make_room();
+            self.evict();
         }
         self.recent.push_back((number, written.versioned.into()));
         self.recent_bytes += RECENT_BYTES + written.versioned.len();
@@ -189,8 +191,8 @@ impl Gaps {
         }
     }
 
-    /// Takes a change out of the gaps, and the newer records of its key: a deletion among them no longer is in one gap
-    /// with all that it hides.
+    /// Removes a written change and the newer records of its key from the gaps. A deletion among those records could no
+    /// longer be skipped, because it is not in one gap with all the records that it hides.
     fn cut(&mut self, written: &Written<'_>) {
         let last = self.pieces.range::<[u8], _>((Unbounded, Included(written.versioned))).next_back();
         if last.is_some_and(|(_, piece)| is_before(written.key, &piece.end)) {
@@ -198,8 +200,8 @@ impl Gaps {
         }
     }
 
-    /// Takes `range` out of the pieces. A light rest between two cuts goes, too: else keys that are written into a gap
-    /// would leave a piece each, and a scan would seek from one to the next.
+    /// Removes `range` from the pieces. A remainder between two cuts is also dropped if it saves few steps. Otherwise
+    /// every key written into a gap would leave a piece, and a scan would have to seek from piece to piece.
     fn clear(&mut self, range: KeyRange<'_>) {
         while let Some((start, piece)) = self.pieces.range::<[u8], _>((Unbounded, range.bounds().1)).next_back()
             && is_before(range.start, &piece.end)
@@ -221,8 +223,8 @@ impl Gaps {
         }
     }
 
-    /// Adds the parts of a gap that no piece covers yet. Each goes on to the end of its last key, so that a deletion
-    /// stays with what it hides. False if there is none.
+    /// Adds the parts of a gap that no piece covers yet. Each part extends to the end of its last key, so that a
+    /// deletion stays with the records that it hides. Returns false if nothing was added.
     fn fill_holes(&mut self, mut from: Bytes, gap: &Piece) -> bool {
         let mut has_added = false;
         loop {
@@ -244,7 +246,7 @@ impl Gaps {
         }
     }
 
-    /// Joins neighbours in and around `range` that weigh no more than the younger pieces there.
+    /// Merges adjacent pieces in and around `range` if their combined weight is at most that of the newer pieces there.
     fn join_within(&mut self, range: KeyRange<'_>) {
         let mut from = self.piece_at(range.start).map_or(range.start, |(start, _)| start);
         for (start, piece) in self.pieces.range::<[u8], _>((Unbounded, Excluded(from))).rev().take(PIECES_SEARCHED_MAX)
@@ -278,9 +280,9 @@ impl Gaps {
         }
     }
 
-    /// Drops the lighter half of the pieces if they take too much memory. The others lose weight, so that those that
-    /// nobody extends go in the end.
-    fn make_room(&mut self) {
+    /// While the pieces exceed the memory limit, evicts the half with the lowest weights. The remaining weights are
+    /// halved, so that pieces that no scan extends are eventually evicted.
+    fn evict(&mut self) {
         while self.pieces_bytes > self.bytes_max - self.bytes_max / RECENT_SHARE {
             let mut pieces: Vec<_> = std::mem::take(&mut self.pieces).into_iter().collect();
             pieces.sort_by_key(|(_, piece)| (piece.weight, piece.serial));
@@ -316,8 +318,8 @@ mod tests {
         [&number.to_be_bytes()[1..], b"\0\xfe"].concat()
     }
 
-    fn at(write: u64) -> Moment {
-        Moment { applied: write, announced: write }
+    fn at(write: u64) -> WriteBounds {
+        WriteBounds { applied: write, announced: write }
     }
 
     fn put(gaps: &mut Gaps, number: u64) {
@@ -326,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_grows_has_few_pieces_and_serves_readers_that_are_behind() {
+    fn a_growing_gap_has_few_pieces_and_serves_older_readers() {
         let mut gaps = Gaps::new(1 << 20, 16);
         for ts in 1..=2_000 {
             gaps.keep(KeyRange::new(&key(0), &key(ts)), ts, 16, at(0));
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_written_into_a_gap_leave_few_pieces_and_its_ends() {
+    fn writes_into_a_gap_leave_few_pieces_and_keep_both_ends() {
         let mut gaps = Gaps::new(1 << 20, 16);
         gaps.keep(KeyRange::new(&key(0), &key(5_000)), 1, 1_000, at(0));
         (1_000..2_000).for_each(|number| put(&mut gaps, number));
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_no_more_memory_than_it_may_and_keeps_what_saves_most() {
+    fn eviction_respects_the_limit_and_keeps_the_heaviest_gaps() {
         let mut gaps = Gaps::new(64 << 10, 16);
         for number in 0..1_000 {
             let weight = if number == 0 { 1 << 20 } else { 16 };

@@ -1,27 +1,25 @@
-//! The read cache: what readers have found out about [`Cf::Write`], kept true by the engine's writer. It is below
-//! regions and transactions, so splits, merges, snapshots and restores are writes like any other to it.
+//! The read cache. It stores what readers have found in [`Cf::Write`], and the engine's writer keeps it up to date. The
+//! cache is below regions and transactions, so it sees splits, merges, snapshots and restores as ordinary writes.
 //!
 //! ```text
 //!   writer, one at a time:   announce write n ──► the engine applies it ──► applied = n
 //!   view:                    read `applied` ────► take the engine's snapshot ──► read `announced`
 //! ```
 //!
-//! A view therefore shows every write up to its `applied`, and none after its `announced`. Each fact in
-//! the cache holds from some write on; an announcement corrects or removes the facts that the write would make false.
-//! Announcements are passed on to the range summaries (`../summaries/`).
+//! Writes are numbered. A view contains every write up to its `applied`, and no write after its `announced`. Each cache
+//! entry is valid from some write number on. Before a write is applied, it is announced to the cache, which updates or
+//! removes the entries that it affects. The announcement is also forwarded to the range summaries (`../summaries/`).
 //!
-//! | file | what |
-//! | --- | --- |
-//! | `newest.rs` | the newest version of keys that were read |
-//! | `gaps.rs` | ranges in which scans have found only history |
-//! | `record.rs` | what the cache knows of the format of records |
+//! The cache holds the newest version of keys that were read (`newest.rs`), and the ranges in which scans found only
+//! obsolete records (`gaps.rs`).
 //!
 //! # Invariants
-//! 1. A view uses a fact only if it holds from the view's `applied` on, or earlier.
-//! 2. A reader adds no fact about a key that was written after its view's `applied`.
-//! 3. Gaps rely on two rules of transactions: a single put or deletion is removed only as garbage, so that no older one
-//!    shows instead, and is never overwritten by a lock record or rollback mark; ranges hold whole keys. A batch that
-//!    removes other records also deletes their range of [`Cf::Lock`], which makes the cache forget the range.
+//! 1. A view uses an entry only if the entry has been valid since the view's `applied`, or earlier.
+//! 2. A reader adds no entry for a key that was written after its view's `applied`.
+//! 3. Gaps rely on two rules of the transaction layer. First, a single put or deletion is removed only by garbage
+//!    collection, which never exposes an older version, and is never overwritten by a `Lock` or `Rollback` record.
+//!    Second, a range includes all versions of its keys. A batch that removes records in any other way must also delete
+//!    their range in [`Cf::Lock`], which invalidates that range in the cache.
 
 mod gaps;
 mod newest;
@@ -51,7 +49,7 @@ pub struct ReadCacheOptions {
     pub newest_bytes: usize,
     /// Memory for gaps, in bytes. Default 4 MiB.
     pub gaps_bytes: usize,
-    /// Cursor steps that a gap has to save. Default 16.
+    /// The minimum number of cursor steps that a gap must save to be cached. Default 16.
     pub gap_steps_min: u64,
 }
 
@@ -61,14 +59,14 @@ impl Default for ReadCacheOptions {
     }
 }
 
-/// Figures of a [`ReadCache`].
+/// Statistics of a [`ReadCache`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCacheStatistics {
-    /// Lookups of a version that the cache answered.
+    /// Version lookups that were served from the cache.
     pub hits: u64,
-    /// Those that it left to the engine.
+    /// Version lookups that had to read from the engine.
     pub misses: u64,
-    /// Gaps that scans were told to skip.
+    /// The number of gaps returned to scans.
     pub gaps_skipped: u64,
     /// Memory in use, in bytes.
     pub bytes: u64,
@@ -80,33 +78,34 @@ pub struct ReadCache {
     gap_steps_min: AtomicU64,
     /// Number of the last write that has begun.
     announced: AtomicU64,
-    /// Number of the last write that every view taken now shows.
+    /// Number of the last write that is visible to every new view.
     applied: AtomicU64,
     newest: NewestVersions,
     gaps: Mutex<Gaps>,
     pub(crate) summaries: Arc<Summaries>,
 }
 
-/// The writes that a view shows: all up to `applied`, and none after `announced`.
+/// The writes that a view contains: all writes up to `applied`, and none after `announced`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct WriteBounds {
     pub(crate) applied: u64,
     pub(crate) announced: u64,
 }
 
-impl Moment {
-    /// True if two views are known to show the same writes. One that was taken during a write may or may not show it.
+impl WriteBounds {
+    /// True if two views are known to contain the same writes. A view taken during a write may or may not contain that
+    /// write, so it matches no view.
     #[cfg(any(test, feature = "rocksdb"))]
-    pub(crate) fn shows_same(self, other: Self) -> bool {
+    pub(crate) fn has_same_writes(self, other: Self) -> bool {
         self.announced <= other.applied && other.announced <= self.applied
     }
 }
 
-/// A [`ReadCache`] as one read view may use it. Keys are encoded keys, without a timestamp.
+/// Access to a [`ReadCache`] that is consistent with one read view. Keys are encoded keys without a timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheView<'c> {
     cache: &'c ReadCache,
-    moment: Moment,
+    moment: WriteBounds,
 }
 
 impl Default for ReadCache {
@@ -116,7 +115,7 @@ impl Default for ReadCache {
 }
 
 impl ReadCache {
-    /// An empty cache, whose hashes of keys depend on `seed`. Summaries get the sizes of gaps.
+    /// Creates an empty cache that hashes keys with `seed`. The range summaries use the same limits as the gaps.
     pub(crate) fn new(options: ReadCacheOptions, seed: u64) -> Self {
         Self {
             gap_steps_min: AtomicU64::new(options.gap_steps_min),
@@ -128,19 +127,19 @@ impl ReadCache {
         }
     }
 
-    /// Sets its sizes.
+    /// Changes the cache's size limits.
     pub fn resize(&self, options: ReadCacheOptions) {
         self.set_newest_bytes(options.newest_bytes);
         self.gaps.lock().resize(options.gaps_bytes, options.gap_steps_min);
         self.gap_steps_min.store(options.gap_steps_min, Ordering::Relaxed);
     }
 
-    /// Sets the memory for newest versions; 0 turns them off.
+    /// Sets the memory limit for newest versions. Zero disables that part of the cache.
     pub fn set_newest_bytes(&self, bytes: usize) {
         self.newest.resize(bytes);
     }
 
-    /// Its figures.
+    /// Returns the cache's statistics.
     pub fn statistics(&self) -> ReadCacheStatistics {
         let mut statistics = ReadCacheStatistics::default();
         self.newest.add_to(&mut statistics);
@@ -148,25 +147,26 @@ impl ReadCache {
         statistics
     }
 
-    /// As [`CacheView::look_up`] in a view taken now, for a reader that takes one only if this fails. Only a hit is
-    /// counted, and only a change that has its value at hand by `is_whole` is one.
+    /// Like [`CacheView::look_up`] on a view taken now, so that a reader can avoid taking a view on a hit. A cached
+    /// change is a hit only if `is_whole` confirms that its value is available. Misses are not counted in the
+    /// statistics.
     pub fn peek(&self, key: &[u8], version: u64, is_whole: impl FnOnce(&Change) -> bool) -> Option<Option<Change>> {
         self.newest.peek(key, version, self.applied(), is_whole)
     }
 
-    /// Takes a view's snapshot, and tells its moment.
-    pub(crate) fn around<T>(&self, snapshot: impl FnOnce() -> T) -> (T, Moment) {
+    /// Calls `snapshot`, and returns its result together with the bounds of the writes that the snapshot contains.
+    pub(crate) fn around<T>(&self, snapshot: impl FnOnce() -> T) -> (T, WriteBounds) {
         let applied = self.applied();
         let snapshot = snapshot();
-        (snapshot, Moment { applied, announced: self.announced.load(Ordering::SeqCst) })
+        (snapshot, WriteBounds { applied, announced: self.announced.load(Ordering::SeqCst) })
     }
 
-    pub(crate) fn view(&self, moment: Moment) -> CacheView<'_> {
+    pub(crate) fn view(&self, moment: WriteBounds) -> CacheView<'_> {
         CacheView { cache: self, moment }
     }
 
-    /// Announces `batch`, and has `apply` make it visible; false or an error means that it did not. The caller holds
-    /// the engine's write lock.
+    /// Announces `batch` to the cache, then calls `apply` to write it. `apply` returns false or an error if the batch
+    /// was not written. The caller must hold the engine's write lock.
     pub(crate) fn write(&self, batch: &WriteBatch, apply: impl FnOnce() -> Result<bool>) -> Result<bool> {
         let number = self.begin_write();
         for op in batch.ops().flatten() {
@@ -197,7 +197,7 @@ impl ReadCache {
         applied
     }
 
-    /// As [`ReadCache::write`], for any change within `ranges`.
+    /// Like [`ReadCache::write`], for an operation that may change any key in `ranges`.
     #[cfg(feature = "rocksdb")]
     pub(crate) fn replace<T>(&self, ranges: &[KeyRange<'_>], apply: impl FnOnce() -> T) -> T {
         let number = self.begin_write();
@@ -245,39 +245,40 @@ impl<'c> CacheView<'c> {
         self.cache.newest.has_nothing_from(key, from, self.moment.applied)
     }
 
-    /// Keeps what the view shows of `key`: the timestamp of its newest record (0 without one), and its newest change.
+    /// Caches the newest put or deletion of `key` in this view, and the timestamp of its newest record (0 if none).
     pub fn keep(&self, key: &[u8], newest_ts: u64, change: Option<Change>) {
         self.cache.newest.keep(key, newest_ts, change, self.moment.applied);
     }
 
-    /// Keeps the value in [`Cf::Default`] that the change of `key` at `commit_ts` refers to.
+    /// Caches the value in [`Cf::Default`] that belongs to the put of `key` at `commit_ts`.
     pub fn keep_large_value(&self, key: &[u8], commit_ts: u64, value: &Bytes) {
         self.cache.newest.keep_large_value(key, commit_ts, value, self.moment.applied);
     }
 
-    /// The first gap within `range` that a reader at `version` may skip. It may reach beyond the range, or be empty.
+    /// The first gap in `range` that a reader at `version` may skip. The gap may be empty or extend beyond the range.
     pub fn first_gap(&self, range: KeyRange<'_>, version: u64) -> Option<Gap> {
         self.cache.gaps.lock().first(range, version, self.moment.applied)
     }
 
-    /// The last one. A reader that has seen older records of the key at the range's end must not skip the deletion that
-    /// hides them: so a gap reaches beyond that end only if it `ends_between_keys`.
+    /// The last gap in `range` that a reader at `version` may skip. The gap extends beyond the end of the range only if
+    /// `ends_between_keys` is true. Otherwise a reverse scan that has seen older records of the last key could skip the
+    /// deletion that hides them.
     pub fn last_gap(&self, range: KeyRange<'_>, version: u64, ends_between_keys: bool) -> Option<Gap> {
         self.cache.gaps.lock().last(range, version, self.moment.applied, ends_between_keys)
     }
 
-    /// Keeps that `range`, which took `steps` to pass, is a [`Gap`] in the view for readers at `floor_ts` and above.
+    /// Caches `range` as a [`Gap`] of this view for readers at or above `floor_ts`. Scanning it took `steps` steps.
     pub fn keep_gap(&self, range: KeyRange<'_>, floor_ts: u64, steps: u64) {
         self.cache.gaps.lock().keep(range, floor_ts, steps, self.moment);
     }
 
-    /// Steps below which a gap is not worth keeping.
+    /// The minimum number of cursor steps that a gap must save to be cached.
     pub fn gap_steps_min(&self) -> u64 {
         self.cache.gap_steps_min.load(Ordering::Relaxed)
     }
 }
 
-/// Deleted entries that RocksDB's cursors have passed on this thread: a single step may hide any number of them.
+/// The number of tombstones that RocksDB cursors have skipped on this thread. One cursor step may skip any number.
 pub fn tombstones_passed() -> u64 {
     #[cfg(feature = "rocksdb")]
     return crate::rocks::tombstones_passed();
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_refused_is_never_read_and_leaves_other_keys_cached() {
+    fn a_rejected_write_invalidates_only_its_own_keys() {
         let cache = ReadCache::default();
         now(&cache).keep(b"key", 0, None);
         now(&cache).keep(b"other", 0, None);
@@ -314,14 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn a_view_taken_during_a_write_is_like_no_other() {
-        let moments = [(1, 1), (1, 2), (2, 2)].map(|(applied, announced)| Moment { applied, announced });
-        let same = moments.map(|one| moments.map(|other| one.shows_same(other)));
+    fn a_view_taken_during_a_write_matches_no_view() {
+        let moments = [(1, 1), (1, 2), (2, 2)].map(|(applied, announced)| WriteBounds { applied, announced });
+        let same = moments.map(|one| moments.map(|other| one.has_same_writes(other)));
         assert_eq!(same, [[true, false, false], [false; 3], [false, false, true]]);
     }
 
     #[test]
-    fn a_gap_serves_the_view_that_found_it_and_none_that_may_show_less() {
+    fn a_gap_is_not_used_by_older_views() {
         let cache = ReadCache::default();
         let (before, mut during) = (now(&cache), None);
         let apply = || {

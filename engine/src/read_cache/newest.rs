@@ -1,9 +1,9 @@
-//! The newest versions of keys that were read lately. Readers add entries; the writer only corrects those that exist,
-//! so a store that nobody reads keeps none. Entries that were not read since the last round make room.
+//! The cache of the newest versions of recently read keys. Only readers add entries. The writer updates existing
+//! entries, so a store without reads caches nothing. Eviction uses the CLOCK algorithm.
 //!
-//! A reader may come with what it found when the key has been written again. So the writer also notes each write in a
-//! slot chosen by the key's hash, under the same lock as the entries: either the reader sees that note and keeps
-//! nothing, or the writer finds the entry.
+//! A key may be written between a reader's lookup in the engine and its insertion into the cache. The writer therefore
+//! records each write in a slot chosen by the key's hash, under the same mutex as the entries. Either the reader sees
+//! that write and inserts nothing, or the writer finds the entry and updates it.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
@@ -15,34 +15,36 @@ use super::ReadCacheStatistics;
 use super::record::{Written, is_change};
 use crate::failpoint::{self, CACHE_OUTDATED_VERSIONS, KEEP_CACHED_VERSION_AT_WRITE};
 
-/// Parts with a lock of their own.
+/// The number of shards, each with its own mutex.
 const SHARDS: usize = 16;
-/// Slots of a shard. Keys that share one keep each other out of the cache at times.
+/// The number of slots per shard. A write to one key can prevent the caching of another key in the same slot.
 const SLOTS: usize = 256;
-/// Memory that an entry takes besides its key and value.
+/// The memory overhead of an entry, excluding its key and value.
 const ENTRY_BYTES: usize = 256;
-/// Share of its shard that a key or a value may take, at most.
+/// A key or value is cached only if its size is at most the shard's limit divided by this number.
 const ENTRY_SHARE: usize = 8;
 
 /// A put or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Timestamp of its record.
+    /// The commit timestamp.
     pub commit_ts: u64,
-    /// The record.
+    /// The encoded write record.
     pub record: Bytes,
-    /// The value that the record refers to, if it is at hand.
+    /// The value in `Cf::Default` that the record refers to, if it has been loaded.
     pub large_value: Option<Bytes>,
 }
 
-/// The cache's answer to a reader of one key.
+/// The result of looking up one key in the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// The change that the reader sees, or that there is none.
+    /// The change that the reader sees, or `None` if the key has no put or deletion.
     Hit(Option<Change>),
-    /// Read the key's newest change from the view, and offer it.
+    /// The key is not cached. Read its newest change from the view, and pass it to
+    /// [`CacheView::keep`](crate::CacheView::keep).
     Miss,
-    /// Read from the view: the reader or its view is older than what the cache has or would keep.
+    /// Read from the view without caching the result. The read timestamp or the view is too old, or the key is too
+    /// large.
     Bypass,
 }
 
@@ -54,15 +56,15 @@ pub(super) struct NewestVersions {
 
 #[derive(Debug, Default)]
 struct Shard {
-    entries: HashMap<u64, Entry, BuildHasherDefault<AsIs>>,
+    entries: HashMap<u64, Entry, BuildHasherDefault<IdentityHasher>>,
     /// The hashes of all entries, in the order in which they are considered for eviction.
     order: VecDeque<u64>,
     bytes: usize,
     bytes_max: usize,
     slots: Vec<Slot>,
-    /// Entries of another generation are void; they stay until they are replaced or evicted.
+    /// Entries of other generations are invalid. They remain in the map until they are replaced or evicted.
     generation: u64,
-    /// The write that began this generation.
+    /// The number of the write that started this generation.
     generation_since: u64,
     hits: u64,
     misses: u64,
@@ -70,27 +72,29 @@ struct Shard {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    /// The last write to its keys, other than of a lock record or rollback mark.
+    /// The number of the last write to a key in this slot, not counting `Lock` and `Rollback` records.
     changed_by: u64,
-    /// The highest timestamp of those. They keep no reader out: a key may get one with every read.
+    /// The highest timestamp of a `Lock` or `Rollback` record written to this slot. These records do not prevent
+    /// caching, because a key may get one with every read.
     marked_ts: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
-    /// The key, then the record of its newest change: a hit waits for one fetch from memory instead of three.
+    /// The key, followed by the record of its newest change. With one allocation, a hit costs one memory fetch, not
+    /// three.
     key_and_record: Box<[u8]>,
     key_bytes: usize,
-    /// Timestamp of that change; `None` if the key has none.
+    /// The commit timestamp of the newest change; `None` if the key has no put or deletion.
     commit_ts: Option<u64>,
     large_value: Option<Bytes>,
-    /// `None`: void.
+    /// `None` if the entry has been invalidated.
     generation: Option<u64>,
-    /// The write from which on that change is the newest.
+    /// The number of the write since which the cached change has been the newest.
     since: u64,
-    /// No record of the key is newer.
+    /// An upper bound on the timestamps of all records of the key.
     newest_ts: u64,
-    /// Read since it was last considered for eviction.
+    /// True if the entry was read since it was last considered for eviction.
     is_used: bool,
 }
 
@@ -105,7 +109,7 @@ impl NewestVersions {
         for shard in &self.shards {
             let mut shard = shard.lock();
             shard.bytes_max = bytes_max / SHARDS;
-            shard.make_room();
+            shard.evict();
         }
     }
 
@@ -161,7 +165,7 @@ impl NewestVersions {
             Some(before) => shard.bytes -= before.bytes(),
             None => shard.order.push_back(hash),
         }
-        shard.make_room();
+        shard.evict();
     }
 
     pub(super) fn keep_large_value(&self, key: &[u8], commit_ts: u64, value: &Bytes, applied: u64) {
@@ -174,7 +178,7 @@ impl NewestVersions {
         });
     }
 
-    /// Brings the entry of a key up to date with write `number`.
+    /// Updates the key's slot and entry for a record that write `number` puts or deletes.
     pub(super) fn announce(&self, written: &Written<'_>, number: u64) {
         let (hash, mut shard) = self.shard(written.key);
         let slot = shard.slot(hash);
@@ -187,7 +191,7 @@ impl NewestVersions {
         }
     }
 
-    /// The same for a write to `Cf::Default`.
+    /// Updates the key's slot and drops its cached large value, for a write to `Cf::Default`.
     pub(super) fn announce_large_value(&self, versioned: &[u8], number: u64) {
         let Some(Written { key, .. }) = Written::new(versioned, None) else { return };
         let (hash, mut shard) = self.shard(key);
@@ -195,14 +199,14 @@ impl NewestVersions {
         shard.update(hash, key, |entry| entry.large_value = None);
     }
 
-    /// Voids the entry of a record's key.
+    /// Invalidates the entry of the key that `versioned` belongs to.
     pub(super) fn forget(&self, versioned: &[u8]) {
         let Some(Written { key, .. }) = Written::new(versioned, None) else { return };
         let (hash, mut shard) = self.shard(key);
         shard.update(hash, key, |entry| entry.generation = None);
     }
 
-    /// Voids all entries, and keeps out what views from before write `number` show.
+    /// Invalidates all entries, and prevents views older than write `number` from adding entries.
     pub(super) fn forget_all(&self, number: u64) {
         for shard in &self.shards {
             let mut shard = shard.lock();
@@ -215,7 +219,7 @@ impl NewestVersions {
         hasher.write_u64(self.seed);
         hasher.write(key);
         let hash = hasher.finish();
-        // The table of entries takes the lowest and the highest bits.
+        // The hash map uses the lowest and highest bits, so the shard is chosen by the middle bits.
         (hash, self.shards.get((hash >> 32) as usize % SHARDS).expect("the index is a remainder").lock())
     }
 }
@@ -230,7 +234,8 @@ impl Shard {
         self.slots.get_mut((hash >> 40) as usize % SLOTS).expect("the index is a remainder")
     }
 
-    /// A write after which no other has changed the key; `None` if a view with `applied` may lack it.
+    /// Returns a write number after which the key has not changed, or `None` if a view at `applied` may lack that
+    /// write.
     fn unchanged_since(&mut self, hash: u64, applied: u64) -> Option<u64> {
         let since = self.slot(hash).changed_by.max(self.generation_since);
         (since <= applied || failpoint::is_on(CACHE_OUTDATED_VERSIONS)).then_some(since)
@@ -247,10 +252,10 @@ impl Shard {
         change(entry);
         let after = entry.bytes();
         self.bytes = self.bytes + after - before;
-        self.make_room();
+        self.evict();
     }
 
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         while self.bytes > self.bytes_max {
             let Some(hash) = self.order.pop_front() else { return };
             match self.entries.get_mut(&hash) {
@@ -265,12 +270,12 @@ impl Shard {
 }
 
 impl Entry {
-    /// Its key and its record.
+    /// The entry's key and record.
     fn parts(&self) -> (&[u8], &[u8]) {
         self.key_and_record.split_at(self.key_bytes)
     }
 
-    /// Its change, unless that is too new for the reader or its view.
+    /// Returns the cached change. The outer `None` means that the change is too new for the read timestamp or the view.
     fn read(&mut self, version: u64, applied: u64) -> Option<Option<Change>> {
         self.is_used = true;
         let is_seen = self.since <= applied && self.commit_ts <= Some(version);
@@ -298,17 +303,17 @@ impl Entry {
     }
 }
 
-/// Takes a hash for what it is.
+/// An identity hasher for keys that are already hashes.
 #[derive(Debug, Default)]
-struct AsIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        // Never called: keys are whole numbers.
+        // Never called, because the map's keys are `u64`.
         bytes.iter().for_each(|byte| self.0 = self.0 << 8 | u64::from(*byte));
     }
 
@@ -321,7 +326,7 @@ impl Hasher for AsIs {
 mod tests {
     use super::*;
 
-    const ROOM: usize = SHARDS << 16;
+    const CAPACITY: usize = SHARDS << 16;
 
     fn put(commit_ts: u64) -> Option<Change> {
         Some(Change { commit_ts, record: Bytes::from_static(b"\x11"), large_value: None })
@@ -333,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_write_is_not_shown_to_older_views_or_readers() {
-        let versions = NewestVersions::new(ROOM, 0);
+        let versions = NewestVersions::new(CAPACITY, 0);
         versions.keep(b"key", 5, put(5), 1);
         announce(&versions, 9, b"\x11", 2);
         assert_eq!(versions.look_up(b"key", 9, 1), Lookup::Bypass);
@@ -342,8 +347,8 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_keeps_nothing_that_was_replaced() {
-        let versions = NewestVersions::new(ROOM, 0);
+    fn a_slow_reader_does_not_cache_an_overwritten_version() {
+        let versions = NewestVersions::new(CAPACITY, 0);
         assert_eq!(versions.look_up(b"key", 7, 1), Lookup::Miss);
         announce(&versions, 9, b"\x11", 2);
         versions.keep(b"key", 5, put(5), 1);
@@ -351,8 +356,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_record_keeps_no_reader_out_and_is_a_conflict_all_the_same() {
-        let versions = NewestVersions::new(ROOM, 0);
+    fn a_lock_record_allows_caching_but_still_conflicts() {
+        let versions = NewestVersions::new(CAPACITY, 0);
         announce(&versions, 9, b"\x13", 2);
         versions.keep(b"key", 5, put(5), 1);
         assert_eq!(versions.look_up(b"key", 7, 1), Lookup::Hit(put(5)));
@@ -360,8 +365,8 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_no_more_memory_than_it_may_and_keeps_what_is_read() {
-        let (versions, value) = (NewestVersions::new(ROOM, 0), Bytes::from(vec![0; 1_000]));
+    fn eviction_respects_the_limit_and_keeps_recently_read_entries() {
+        let (versions, value) = (NewestVersions::new(CAPACITY, 0), Bytes::from(vec![0; 1_000]));
         for number in 0..10_000u32 {
             versions.keep(&number.to_be_bytes(), 5, put(5), 0);
             versions.keep_large_value(&number.to_be_bytes(), 5, &value, 0);
@@ -369,7 +374,7 @@ mod tests {
         }
         let shards = || versions.shards.iter().map(Mutex::lock);
         let count: usize = shards().map(|shard| shard.entries.len()).sum();
-        assert!(shards().all(|shard| shard.bytes <= ROOM / SHARDS && shard.order.len() == shard.entries.len()));
+        assert!(shards().all(|shard| shard.bytes <= CAPACITY / SHARDS && shard.order.len() == shard.entries.len()));
         assert!((500..1_000).contains(&count), "{count} entries");
         versions.resize(0);
         assert!(shards().all(|shard| shard.bytes == 0));

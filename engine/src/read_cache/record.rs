@@ -1,16 +1,17 @@
-//! What the read cache knows of records, which are `percolator`'s: a key ends in its inverted timestamp, and the first
-//! byte of a record tells puts and deletions from those that change nothing.
+//! The parts of `percolator`'s write record format that the read cache depends on. A key ends with its inverted
+//! timestamp, and the first byte of a record distinguishes puts and deletions from records that change nothing.
 
 use crate::prefix;
 
 /// First byte of a put.
 const HEAD_OF_PUT: u8 = 0x11;
-/// First byte of a lock record, and of a rollback mark.
+/// The first bytes of write records of kind `Lock` and `Rollback`.
 const HEADS_OF_NO_CHANGE: [u8; 2] = [0x13, 0x14];
-/// What follows an encoded key at the first position behind its versions.
+/// Appended to an encoded key, this suffix gives the first position after all versions of the key.
 const BEHIND_VERSIONS: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\0";
 
-/// False for a lock record or a rollback mark. What is unknown counts as a change, so that its reader meets it.
+/// False for a write record of kind `Lock` or `Rollback`. An unknown kind counts as a change, so that readers do not
+/// skip the record.
 pub fn is_change(record: &[u8]) -> bool {
     !record.first().is_some_and(|head| HEADS_OF_NO_CHANGE.contains(head))
 }
@@ -26,7 +27,7 @@ pub(super) struct Written<'b> {
     pub(super) versioned: &'b [u8],
     pub(super) key: &'b [u8],
     pub(super) ts: u64,
-    /// `None`: it is removed.
+    /// `None` if the record is deleted.
     pub(super) record: Option<&'b [u8]>,
 }
 
@@ -38,7 +39,7 @@ impl<'b> Written<'b> {
     }
 }
 
-/// `position` if it is not among the versions of a key, else the first position behind them.
+/// If `position` is among the versions of a key, returns the first position after them. Otherwise returns `position`.
 pub(crate) fn between_keys(position: &[u8]) -> Vec<u8> {
     match prefix::split(position) {
         Some(key) if key != position => [key, BEHIND_VERSIONS].concat().max(position.to_vec()),

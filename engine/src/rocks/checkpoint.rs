@@ -42,7 +42,7 @@ impl RocksEngine {
     }
 
     fn copy_to(&self, copy: &Path, disk: impl Fn(io::Error) -> Error) -> Result<()> {
-        self.shared.bring_all()?;
+        self.shared.write_deferred()?;
         let sequence = self.shared.db.latest_sequence_number();
         let checkpoint = Checkpoint::new(&*self.shared.db).map_err(from_rocks)?;
         checkpoint.create_checkpoint(copy).map_err(from_rocks)?;

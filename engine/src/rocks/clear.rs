@@ -42,7 +42,7 @@ impl RocksEngine {
         }
         self.write(&batch, false)?;
         // Before tables are taken in, so that no deletion of a lock comes behind theirs.
-        self.shared.bring_all()?;
+        self.shared.write_deferred()?;
         let views = self.shared.db.property_int_value(properties::NUM_SNAPSHOTS).map_err(from_rocks)?;
         if views == Some(0) {
             // Locks were deleted one by one: an older table may hold what a deletion in one of these hides.

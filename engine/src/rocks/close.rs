@@ -14,7 +14,7 @@ impl RocksEngine {
     /// # Errors
     /// [`crate::Error::Disk`]; the engine then accepts no further writes.
     pub fn flush(&self) -> Result<()> {
-        self.shared.bring_all()?;
+        self.shared.write_deferred()?;
         let families: Vec<_> = Cf::ALL.into_iter().filter_map(|cf| self.shared.family_if_any(cf)).collect();
         let flushed = self.shared.db.flush_cfs_opt(&families, &FlushOptions::default());
         flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))
@@ -25,7 +25,7 @@ impl RocksEngine {
     /// # Errors
     /// As [`RocksEngine::flush`].
     pub fn flush_cf(&self, cf: Cf) -> Result<()> {
-        self.shared.bring_all()?;
+        self.shared.write_deferred()?;
         let Some(family) = self.shared.family_if_any(cf) else { return Ok(()) };
         let flushed = self.shared.db.flush_cf_opt(family, &FlushOptions::default());
         flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))
@@ -38,7 +38,7 @@ impl RocksEngine {
     /// # Errors
     /// [`crate::Error::Disk`] if the last sync failed, or the earlier failure that ended writing; closed all the same.
     pub fn close(&self) -> Result<()> {
-        let synced = self.shared.bring_last().and_then(|()| self.shared.sync_wal_on_close());
+        let synced = self.shared.write_deferred_and_close().and_then(|()| self.shared.sync_wal_on_close());
         self.shared.db.cancel_all_background_work(true);
         self.shared.reclaimer.stop();
         *self.shared.saver.lock() = None;

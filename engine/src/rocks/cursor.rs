@@ -1,5 +1,5 @@
-//! A cursor on RocksDB: its iterator with the range as bounds, so that it stops at them without looking beyond, and
-//! with every status checked where the iterator goes invalid.
+//! A cursor on RocksDB. It passes its range to the iterator as bounds, so the iterator never reads beyond the range.
+//! Whenever the iterator becomes invalid, the cursor checks its status for an error.
 
 use std::fmt;
 
@@ -12,18 +12,18 @@ use crate::{Cf, Cursor, KeyRange, MemoryCursor, Result};
 /// Cursor of a [`RocksView`](crate::RocksView).
 #[derive(Debug)]
 pub enum RocksCursor<'a> {
-    /// On RocksDB.
+    /// A cursor over data in RocksDB.
     Disk(DiskCursor<'a>),
-    /// On locks in memory.
+    /// A cursor over the locks in the write-back buffer.
     Memory(MemoryCursor<'a>),
 }
 
 /// RocksDB's iterator within a range.
 pub struct DiskCursor<'a> {
     iterator: DBRawIterator<'a>,
-    /// The range holds no key at all. RocksDB must not be asked: bounds in the wrong order are undefined there.
+    /// True if the range is empty. The iterator must not be used then: inverted bounds are undefined in RocksDB.
     is_empty: bool,
-    /// An incomplete move is no error; see [`crate::ReadView::impatient_cursor`].
+    /// If true, RocksDB's `Incomplete` status is not an error; see [`crate::ReadView::impatient_cursor`].
     pub(super) may_give_up: bool,
 }
 
@@ -41,16 +41,16 @@ impl<'a> DiskCursor<'a> {
         if !range.end.is_empty() {
             options.set_iterate_upper_bound(range.end);
         }
-        // Where the column family filters by prefix, RocksDB may skip tables by the prefix of the key it seeks; right
-        // only when every key of the range has it. Seeks are clamped to the bounds, so they have it then, too.
-        // (`prefix_same_as_start` must stay off: it takes the prefix of the target before that is clamped.)
+        // A prefix seek lets RocksDB skip tables that lack the prefix of the target. That is correct only if all keys
+        // in the range share the prefix. Seek targets are clamped to the range, so they share it too.
+        // `prefix_same_as_start` must stay off, because it takes the prefix of the target before clamping.
         let is_one_prefix = cf == Cf::Write && prefix::is_shared(range.start, range.end);
         options.set_total_order_seek(!is_one_prefix);
         let is_empty = !range.end.is_empty() && range.start >= range.end;
         Self { iterator: snapshot.raw_iterator_cf_opt(family, options), is_empty, may_give_up: false }
     }
 
-    /// Distinguishes an end from an error: the iterator is invalid at both.
+    /// Distinguishes the end of the range from an error. The iterator is invalid in both cases.
     fn checked(&self) -> Result<()> {
         if self.iterator.valid() {
             return Ok(());
@@ -62,7 +62,7 @@ impl<'a> DiskCursor<'a> {
     }
 }
 
-/// Calls the same method of either kind.
+/// Forwards a method call to the disk cursor or the memory cursor.
 macro_rules! either {
     ($cursor:expr, $method:ident $(, $argument:expr)?) => {
         match $cursor {
@@ -182,7 +182,8 @@ mod tests {
     const PRESENT: &[u8] = b"present\0\xfe";
     const ABSENT: &[u8] = b"posent\0\0\xfd";
 
-    /// Tables that RocksDB passed over by filter while looking up the versions of `encoded`, and whether it found any.
+    /// Looks up the versions of `encoded`. Returns the number of tables skipped by filter, and whether a version
+    /// exists.
     fn look_up(engine: &RocksEngine, encoded: &[u8]) -> (u64, bool) {
         let view = engine.view();
         let end = [encoded, &[0xff; 9]].concat();
@@ -212,7 +213,7 @@ mod tests {
     #[test]
     fn the_filter_of_a_table_with_many_keys_is_not_read_again_for_each_of_them() {
         let directory = tempfile::tempdir().unwrap();
-        // A filter of 600 KB, which is more than a part of this cache holds.
+        // The filter is 600 KB, which is more than one shard of this cache holds.
         let options = RocksOptions { block_cache_bytes: 1 << 20, bloom_bits_per_key: 100.0, ..RocksOptions::default() };
         let engine = RocksEngine::open(directory.path(), &options).unwrap();
         let mut batch = WriteBatch::new();
@@ -222,7 +223,7 @@ mod tests {
         engine.write(&batch, false).unwrap();
         engine.flush().unwrap();
         engine.compact(Cf::Raw, KeyRange::ALL);
-        // Filters of new tables are held for as long as the engine is open.
+        // Reopen the engine, because the filters of new tables stay in memory while it is open.
         drop(engine);
         let engine = RocksEngine::open(directory.path(), &options).unwrap();
         let bytes_read = |key: u32| {

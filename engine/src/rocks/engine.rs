@@ -1,5 +1,5 @@
-//! [`RocksEngine`]: a handle on an open database. The directory is free again when the last handle and the last view
-//! are gone.
+//! [`RocksEngine`], a handle to an open database. The database is closed, and its directory unlocked, when the last
+//! handle and the last view are dropped.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::options::RocksOptions;
 use super::reclaimer::Reclaimer;
 use super::summary_file::Saver;
 use super::view::RocksView;
-use super::write_back::{Published, Waiting, WriteBackBuffer};
+use super::write_back::{DeferredWrites, Published, WriteBackBuffer};
 use crate::failure::Failure;
 use crate::marker::Lock;
 use crate::watermark::Watermark;
@@ -33,42 +33,44 @@ pub(super) struct Shared {
     pub(super) db: Arc<DB>,
     pub(super) flusher: Flusher,
     pub(super) reclaimer: Reclaimer,
-    /// `None` unless the database is open for a node.
+    /// Saves the range summaries. `None` unless the database was opened for a node.
     pub(super) saver: Mutex<Option<Saver>>,
     pub(super) failure: Failure,
-    /// Lock of the writer, so that there is one write at a time.
+    /// The writer's state. The mutex serializes writes.
     pub(super) writer: Mutex<Writer>,
-    /// State for readers.
+    /// The write-back buffer that readers see.
     pub(super) published: RwLock<Published>,
     /// Options of unsynced writes, created once.
     pub(super) unsynced: WriteOptions,
-    /// The same, but refused while RocksDB stalls writes.
-    pub(super) unwaiting: WriteOptions,
-    /// Options of the database, so that tables of imports are like its own.
+    /// Options for unsynced writes that fail instead of waiting during a write stall.
+    pub(super) no_slowdown: WriteOptions,
+    /// The database's options, which imports also use to build their tables.
     pub(super) options: RocksOptions,
     pub(super) cache: Cache,
     pub(super) cache_counts: CacheCounts,
     pub(super) read_cache: ReadCache,
     /// How much is known to be on disk; see `synced.rs`.
     pub(super) watermark: Watermark,
-    /// The locked marker and those it replaced, if files can be locked. The last field, so it is dropped last.
+    /// The file locks on the directory's marker file and on the markers that it replaced, if files can be locked.
+    /// This is the last field, so it is dropped last.
     pub(super) locks: Mutex<Vec<Lock>>,
 }
 
-/// State of the writer besides RocksDB.
+/// The writer's state outside RocksDB.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     pub(super) buffer: WriteBackBuffer,
-    pub(super) waiting: Waiting,
+    pub(super) deferred: DeferredWrites,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The raft log has it as well; this only spares the next start some work. A closed engine has done it already.
-        let _ = self.try_bring_all();
-        // Without it the watermark keeps a lower bound.
+        // The Raft log also contains the deferred writes, so this only saves replay work at the next start. A closed
+        // engine has already written them.
+        let _ = self.try_write_deferred();
+        // If this fails, the watermark is still a valid lower bound.
         let _ = self.failure.check().and_then(|()| self.note_manifest());
-        // The flusher and the reclaimer, which are joined next, may wait for work that nobody wants any more.
+        // The flusher and the reclaimer are joined next. Cancel the background work that they may be waiting for.
         self.db.cancel_all_background_work(false);
     }
 }
@@ -79,7 +81,7 @@ impl Shared {
         self.family_if_any(cf).expect("the database was opened with every column family of its format and drops none")
     }
 
-    /// RocksDB's handle of a column family; `None`: the directory has an older format, and nothing of this kind.
+    /// RocksDB's handle of a column family, or `None` if the directory's format predates that column family.
     pub(super) fn family_if_any(&self, cf: Cf) -> Option<&ColumnFamily> {
         self.db.cf_handle(cf.name())
     }

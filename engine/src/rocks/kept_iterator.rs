@@ -1,5 +1,5 @@
-//! One iterator for the point reads that a thread makes in a row: creating it is a third of a lookup in `Cf::Write`.
-//! It holds on to write buffers and tables, so it is kept only within [`reading_together`].
+//! Reuses one iterator for consecutive point reads on a thread. Creating an iterator is a third of the cost of a lookup
+//! in `Cf::Write`. An iterator pins write buffers and tables, so it is kept only within [`reading_together`].
 
 use std::cell::Cell;
 
@@ -10,7 +10,7 @@ thread_local! {
     static KEPT: Cell<Option<VersionIterator>> = const { Cell::new(None) };
 }
 
-/// Ends the outermost call of [`reading_together`], also in a panic.
+/// Releases the iterator when the outermost call of [`reading_together`] returns or panics.
 struct Scope;
 
 impl Drop for Scope {
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn each_view_of_each_engine_finds_what_its_own_cursor_does() {
+    fn a_shared_iterator_returns_the_same_records_as_a_cursor() {
         let (engines, mut random) = ([open(), open()], fastrand::Rng::with_seed(1));
         let mut views = Vec::new();
         reading_together(|| {
@@ -109,7 +109,7 @@ mod tests {
         let (engine, _directory) = &open();
         let handles = Arc::strong_count(&engine.shared);
         let snapshots = || Arc::strong_count(&engine.shared) - handles;
-        // Besides the view's own snapshot, that of the iterator.
+        // Returns whether the record exists, and how many snapshots are pinned in addition to the view's own.
         let read = || {
             let view = engine.view();
             (first_record(&view, 1).is_some(), snapshots() - 1)
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn it_passes_no_tombstones_of_other_keys() {
+    fn a_point_read_does_not_visit_tombstones_of_other_keys() {
         let (engine, _directory) = &open();
         let mut batch = WriteBatch::new();
         (0..200).for_each(|key| batch.delete(Cf::Write, &versioned(key, 1)));

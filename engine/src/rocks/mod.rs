@@ -1,10 +1,10 @@
-//! The RocksDB engine: one database a node, one column family of it for each of ours, one write-ahead log for all.
-//! Nothing of the rocksdb crate shows in its interface.
+//! The RocksDB engine. A node has one database, with one RocksDB column family per [`Cf`](crate::Cf) and a single
+//! write-ahead log. No type of the `rocksdb` crate appears in the public interface.
 //!
 //! ```text
 //!   write(batch, sync) ─► one RocksDB batch ─► WAL ─(sync)─► disk
 //!              │                             └► write buffers ─► tables, blob files     (background)
-//!              └► locks, apply states: in memory, and later there
+//!              └► locks, apply states: write-back buffer, written to RocksDB later
 //!   view() ─► snapshot ─► get: a pinned slice, copied once;  cursor: iterator with bounds
 //! ```
 //!

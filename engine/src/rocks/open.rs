@@ -230,8 +230,8 @@ impl RocksEngine {
             .map_err(|error| location.refuse(format!("failed to start a thread: {error}")))?;
 
         let unsynced = WriteOptions::default();
-        let mut unwaiting = WriteOptions::default();
-        unwaiting.set_no_slowdown(true);
+        let mut no_slowdown = WriteOptions::default();
+        no_slowdown.set_no_slowdown(true);
         let watermark =
             if access == Access::Read { Watermark::default() } else { Watermark::open(&location.watermark, marks) };
         let newest_bytes = options.block_cache_bytes / READ_CACHE_SHARE;
@@ -247,7 +247,7 @@ impl RocksEngine {
             writer: Mutex::default(),
             published: RwLock::default(),
             unsynced,
-            unwaiting,
+            no_slowdown,
             options: options.clone(),
             cache,
             cache_counts: Default::default(),
@@ -256,7 +256,7 @@ impl RocksEngine {
             locks: Mutex::new(lock.into_iter().collect()),
         };
         // Which takes its locks into memory.
-        shared.bring_all()?;
+        shared.write_deferred()?;
         Ok(Self { shared: Arc::new(shared) })
     }
 }

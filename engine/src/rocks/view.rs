@@ -1,5 +1,5 @@
-//! A read view on RocksDB: a snapshot that keeps the database open for as long as it lives.
-//! The only unsafe line of the crate is here, with its proof.
+//! A read view on RocksDB: a snapshot that keeps the database open for as long as the view lives. This file contains
+//! the crate's only unsafe code.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,30 +14,30 @@ use super::error::from_rocks;
 use super::kept_iterator;
 use super::write_back::WriteBackBuffer;
 use crate::engine::find_by_cursor;
-use crate::read_cache::Moment;
+use crate::read_cache::WriteBounds;
 use crate::{CacheView, Cf, KeyRange, MemoryCursor, ReadView, Result, prefix};
 
-/// Hidden entries after which an impatient cursor gives up.
+/// The number of tombstones and hidden versions after which [`ReadView::impatient_cursor`] gives up.
 const SKIPPED_ENTRIES_MAX: u64 = 16;
 
-/// Read view of a [`RocksEngine`](super::RocksEngine). Data that a view can see is kept on disk until the view is
-/// dropped: keep it short.
+/// A read view of a [`RocksEngine`](super::RocksEngine). Data that is visible to a view stays on disk until the view is
+/// dropped, so views should be short-lived.
 pub struct RocksView {
     pinned: Arc<Pinned>,
-    /// Locks and apply states as of the same moment.
+    /// The locks and apply states as of the snapshot.
     buffer: WriteBackBuffer,
 }
 
 /// A snapshot and its database.
 struct Pinned {
-    /// Borrows from `shared`. Fields are dropped in the order of their declaration: this one first.
+    /// Borrows from `shared`, so it must be dropped first. Fields are dropped in declaration order.
     snapshot: Snapshot<'static>,
     db: &'static DB,
-    moment: Moment,
+    moment: WriteBounds,
     shared: Arc<Shared>,
 }
 
-/// An iterator over [`Cf::Write`] that may outlive its view. After a seek it shows the versions of one key.
+/// An iterator over [`Cf::Write`] that may outlive its view. After a seek, it returns only the versions of one key.
 pub(super) struct VersionIterator {
     /// Borrows from `pinned`, and is dropped first.
     iterator: DBRawIterator<'static>,
@@ -54,7 +54,7 @@ impl RocksView {
         // a `VersionIterator` keeps its `Pinned`, and what the methods below return borrows from `&self`.
         #[allow(unsafe_code)]
         let db: &'static DB = unsafe { &*db };
-        let ((snapshot, buffer), moment) = shared.read_cache.around(|| shared.at_one_moment(db));
+        let ((snapshot, buffer), moment) = shared.read_cache.around(|| shared.snapshot_with_buffer(db));
         Self { pinned: Arc::new(Pinned { snapshot, db, moment, shared }), buffer }
     }
 }
@@ -68,13 +68,13 @@ impl VersionIterator {
         Self { iterator, pinned: Arc::clone(pinned) }
     }
 
-    /// True if it shows the same records as `other`.
+    /// True if this iterator sees the same records as the snapshot `other`.
     fn serves(&self, other: &Arc<Pinned>) -> bool {
         let own = &self.pinned;
-        Arc::ptr_eq(own, other) || (Arc::ptr_eq(&own.shared, &other.shared) && own.moment.shows_same(other.moment))
+        Arc::ptr_eq(own, other) || (Arc::ptr_eq(&own.shared, &other.shared) && own.moment.has_same_writes(other.moment))
     }
 
-    /// As [`ReadView::find_record`], for a range within one key.
+    /// Like [`ReadView::find_record`], for a range within the versions of one key.
     fn find<T>(&mut self, range: KeyRange<'_>, mut pick: impl FnMut(&[u8], &[u8]) -> Option<T>) -> Result<Option<T>> {
         self.iterator.seek(range.start);
         while let Some((key, record)) = self.iterator.item().filter(|(key, _)| *key < range.end) {
@@ -88,18 +88,18 @@ impl VersionIterator {
 }
 
 impl Shared {
-    /// A snapshot of RocksDB and the write-back buffer that goes with it: a write is in both, or in neither.
-    fn at_one_moment<'d>(&self, db: &'d DB) -> (Snapshot<'d>, WriteBackBuffer) {
+    /// Takes a RocksDB snapshot and the matching write-back buffer. Every write is visible in both or in neither.
+    fn snapshot_with_buffer<'d>(&self, db: &'d DB) -> (Snapshot<'d>, WriteBackBuffer) {
         loop {
             let snapshot = db.snapshot();
             let published = self.published.read();
             match snapshot.sequence_number().cmp(&published.sequence) {
                 Ordering::Equal => return (snapshot, published.now.clone()),
-                // It includes the write in progress.
+                // The snapshot already includes the write in progress.
                 Ordering::Greater => {
-                    return (snapshot, published.coming.as_ref().unwrap_or(&published.now).clone());
+                    return (snapshot, published.in_flight.as_ref().unwrap_or(&published.now).clone());
                 }
-                // A write has ended since.
+                // A write completed after the snapshot was taken. Retry.
                 Ordering::Less => {}
             }
         }

@@ -1,5 +1,5 @@
-//! Writing: our batch becomes RocksDB's in one pass, then one write of log and buffers.
-//! The first failure is the last: no write is tried after it.
+//! The write path. A [`WriteBatch`] is converted to a RocksDB batch in one pass, and written with one call. After the
+//! first failure, all further writes are rejected.
 
 use std::time::Duration;
 
@@ -9,15 +9,16 @@ use super::engine::{Shared, Writer};
 use super::error::from_rocks;
 use super::families::flush_bytes;
 use super::reclaimer::Deletions;
-use super::write_back::{Published, Waiting};
+use super::write_back::{DeferredWrites, Published};
 use crate::{Cf, Error, Result, WriteBatch, WriteOp};
 
 /// RocksDB's batch begins with a sequence number and a count.
 const ROCKS_HEADER_BYTES: usize = 12;
-/// Timeout for the writer's turn: a write takes a tenth of that, unless flushes or compactions are behind.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(1);
+/// How long `try_write` waits for the writer mutex. A write takes about a tenth of this time, unless it stalls.
+const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// Error for data that a directory of an older format cannot hold. Its cluster has none (see `on-disk.md`).
+/// The error for a write to a column family that this directory's older format lacks. A cluster with such directories
+/// has no such data (see `on-disk.md`).
 const NO_SUCH_FAMILY: Error =
     Error::Corrupt { what: "write batch: data that this directory's format does not support" };
 
@@ -25,59 +26,59 @@ const NO_SUCH_FAMILY: Error =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnStall {
     Wait,
-    Refuse,
+    Reject,
 }
 
 impl Shared {
     pub(super) fn write(&self, batch: &WriteBatch, sync: bool) -> Result<()> {
         if sync || !batch.is_empty() {
-            self.write_in_turn(&mut self.writer.lock(), batch, sync, OnStall::Wait)?;
+            self.write_locked(&mut self.writer.lock(), batch, sync, OnStall::Wait)?;
         }
         if sync { self.sync_wal() } else { self.failure.check() }
     }
 
-    /// As an unsynced write; false, with nothing written, if it would have to wait.
+    /// Writes without syncing. Returns false and writes nothing if the write would have to wait.
     pub(super) fn try_write(&self, batch: &WriteBatch) -> Result<bool> {
         if batch.is_empty() {
             return self.failure.check().map(|()| true);
         }
-        let Some(mut writer) = self.writer.try_lock_for(TURN_WAIT_MAX) else { return Ok(false) };
-        self.write_in_turn(&mut writer, batch, false, OnStall::Refuse)
+        let Some(mut writer) = self.writer.try_lock_for(WRITER_LOCK_TIMEOUT) else { return Ok(false) };
+        self.write_locked(&mut writer, batch, false, OnStall::Reject)
     }
 
     /// Writes all deferred writes to RocksDB.
-    pub(super) fn bring_all(&self) -> Result<()> {
-        self.bring(&mut self.writer.lock())
+    pub(super) fn write_deferred(&self) -> Result<()> {
+        self.write_back(&mut self.writer.lock())
     }
 
-    /// As [`Shared::bring_all`], unless it would have to wait.
-    pub(super) fn try_bring_all(&self) -> Result<bool> {
+    /// Like [`Shared::write_deferred`], but returns false instead of waiting.
+    pub(super) fn try_write_deferred(&self) -> Result<bool> {
         let Some(mut writer) = self.writer.try_lock() else { return Ok(false) };
-        self.write_in_turn(&mut writer, &WriteBatch::new(), true, OnStall::Refuse)
+        self.write_locked(&mut writer, &WriteBatch::new(), true, OnStall::Reject)
     }
 
-    fn bring(&self, writer: &mut Writer) -> Result<()> {
-        self.write_in_turn(writer, &WriteBatch::new(), true, OnStall::Wait).map(drop)
+    fn write_back(&self, writer: &mut Writer) -> Result<()> {
+        self.write_locked(writer, &WriteBatch::new(), true, OnStall::Wait).map(drop)
     }
 
-    /// Writes all deferred writes to RocksDB, and nothing after that.
+    /// Writes all deferred writes to RocksDB, and then rejects all further writes.
     ///
     /// # Errors
-    /// The failure that ended writing before.
-    pub(super) fn bring_last(&self) -> Result<()> {
+    /// Returns the first write failure, if there was one.
+    pub(super) fn write_deferred_and_close(&self) -> Result<()> {
         let mut writer = self.writer.lock();
-        // A failure is remembered.
-        let _ = self.bring(&mut writer);
+        // A write error is stored in `self.failure` and returned below.
+        let _ = self.write_back(&mut writer);
         match self.failure.remember(Error::Closed) {
             Error::Closed => Ok(()),
             earlier => Err(earlier),
         }
     }
 
-    /// Loads RocksDB's locks into memory, if they are few: those that it was not given by writing, too.
+    /// Reloads the locks from RocksDB into memory, if they fit. This includes locks that were ingested.
     pub(super) fn load_locks(&self) -> Result<()> {
         let mut writer = self.writer.lock();
-        self.bring(&mut writer)?;
+        self.write_back(&mut writer)?;
         writer.buffer.load_locks(self)?;
         self.publish(&writer);
         Ok(())
@@ -87,22 +88,16 @@ impl Shared {
     pub(super) fn sync_wal(&self) -> Result<()> {
         let sequence = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(|error| self.failure.remember(from_rocks(error)))?;
-        // After a failed sync, a later one may succeed without having written anything.
+        // After a failed sync, a later sync may succeed without writing anything, so it must not advance the watermark.
         if self.failure.check().is_ok() {
             self.note_sequence(sequence);
         }
         Ok(())
     }
 
-    /// Writes `batch`, and all deferred writes if `with_all` is set or the batch requires it. False, with nothing
-    /// written, if RocksDB stalls writes and this one does not wait.
-    fn write_in_turn(
-        &self,
-        writer: &mut Writer,
-        batch: &WriteBatch,
-        with_all: bool,
-        on_stall: OnStall,
-    ) -> Result<bool> {
+    /// Writes `batch`, together with all deferred writes if `with_all` is set or the batch requires them. Returns false
+    /// and writes nothing if RocksDB stalls and `on_stall` does not allow waiting.
+    fn write_locked(&self, writer: &mut Writer, batch: &WriteBatch, with_all: bool, on_stall: OnStall) -> Result<bool> {
         self.read_cache.write(batch, || self.write_announced(writer, batch, with_all, on_stall))
     }
 
@@ -114,23 +109,23 @@ impl Shared {
         on_stall: OnStall,
     ) -> Result<bool> {
         self.failure.check()?;
-        let Writer { buffer, waiting } = writer;
+        let Writer { buffer, deferred } = writer;
         let mut next = buffer.clone();
-        // Its records are shorter than ours (varint lengths), but carry a column family of up to five bytes where we
-        // use the tag; for one of few bytes the estimate holds, and the batch grows by itself if not.
+        // The capacity is an estimate. RocksDB uses varint lengths, which are shorter than ours, but adds a column
+        // family id of up to five bytes. The batch grows if needed.
         let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(ROCKS_HEADER_BYTES + batch.encoded_bytes());
         let (family, mut deletions) = (self.families(), Deletions::default());
         for op in batch.ops() {
             let op = op?;
-            with_all |= op.ends_waiting();
+            with_all |= op.forces_write_back();
             match op {
-                op if next.take(&op, waiting) => {}
+                op if next.take(&op, deferred) => {}
                 WriteOp::Put { cf, key, value } => rocks.put_cf(family(cf)?, key, value),
                 WriteOp::Delete { cf, key } => {
                     rocks.delete_cf(family(cf)?, key);
                     deletions.add_key(cf);
                 }
-                // RocksDB takes an inverted range for an error.
+                // RocksDB treats an inverted range as an error.
                 WriteOp::DeleteRange { start, end, .. } if start >= end => {}
                 WriteOp::DeleteRange { cf, start, end } => {
                     rocks.delete_range_cf(family(cf)?, start, end);
@@ -138,27 +133,27 @@ impl Shared {
                 }
             }
         }
-        with_all |= next.is_too_much(waiting, batch.encoded_bytes());
+        with_all |= next.needs_write_back(deferred, batch.encoded_bytes());
         if with_all {
-            next.bring(waiting, self, &mut rocks);
+            next.write_back(deferred, self, &mut rocks);
         }
         if !rocks.is_empty() {
-            self.published.write().coming = Some(next.clone());
-            let options = if on_stall == OnStall::Wait { &self.unsynced } else { &self.unwaiting };
+            self.published.write().in_flight = Some(next.clone());
+            let options = if on_stall == OnStall::Wait { &self.unsynced } else { &self.no_slowdown };
             match self.db.write_opt(rocks, options) {
                 Ok(()) => self.reclaimer.note(batch.encoded_bytes(), deletions),
-                // What RocksDB says when it holds writers back and this one may not wait. Whoever waits hears it, too,
-                // where an error of background work is why they would be held back for ever.
-                Err(error) if error.kind() == ErrorKind::Incomplete && on_stall == OnStall::Refuse => {
-                    self.published.write().coming = None;
+                // `Incomplete` means that a write that may not wait met a stall. A waiting write gets it only if a
+                // background error would make the stall permanent, which is a failure.
+                Err(error) if error.kind() == ErrorKind::Incomplete && on_stall == OnStall::Reject => {
+                    self.published.write().in_flight = None;
                     return Ok(false);
                 }
                 Err(error) => return Err(self.failure.remember(from_rocks(error))),
             }
         }
         if with_all {
-            waiting.clear();
-            self.let_logs_go(waiting);
+            deferred.clear();
+            self.flush_to_release_wals(deferred);
             if next.locks().is_none() {
                 next.load_locks(self)?;
             }
@@ -185,13 +180,12 @@ impl Shared {
         }
     }
 
-    /// Flushes from time to time the families that are never full, so that write-ahead logs are deleted a few at a
-    /// time: a log stays for as long as a write buffer has something of it, and deferred writes would take minutes to
-    /// fill their own. A disk that is notified of free space (`discard`) does little else meanwhile, most of a second
-    /// for 750 MB.
-    fn let_logs_go(&self, waiting: &mut Waiting) {
-        if waiting.unflushed_bytes >= 2 * flush_bytes(Cf::Raw, &self.options) {
-            waiting.unflushed_bytes = 0;
+    /// Periodically flushes the column families whose write buffers rarely fill, so that write-ahead logs are deleted a
+    /// few at a time. A log is kept while any write buffer has data from it, and deferred writes take minutes to fill a
+    /// buffer. Deleting many logs together blocks a disk mounted with `discard`: 750 MB takes almost a second.
+    fn flush_to_release_wals(&self, deferred: &mut DeferredWrites) {
+        if deferred.unflushed_bytes >= 2 * flush_bytes(Cf::Raw, &self.options) {
+            deferred.unflushed_bytes = 0;
             self.flusher.ask();
         }
     }
@@ -199,7 +193,7 @@ impl Shared {
     /// Publishes the write-back buffer together with RocksDB's sequence number.
     pub(super) fn publish(&self, writer: &Writer) {
         let sequence = self.db.latest_sequence_number();
-        *self.published.write() = Published { sequence, now: writer.buffer.clone(), coming: None };
+        *self.published.write() = Published { sequence, now: writer.buffer.clone(), in_flight: None };
     }
 }
 
@@ -207,14 +201,14 @@ impl Shared {
 mod tests {
     use crate::{Cf, Engine, Error, RocksEngine, RocksOptions, WriteBatch};
 
-    /// Makes RocksDB stop writes at this number of raw tables, which it does not compact.
+    /// Makes RocksDB stop writes when `Cf::Raw` has this many level-0 tables, and prevents their compaction.
     fn stop_writes_at(engine: &RocksEngine, tables: &str) {
         let options = [("level0_file_num_compaction_trigger", "1000"), ("level0_stop_writes_trigger", tables)];
         engine.shared.db.set_options_cf(engine.shared.family(Cf::Raw), &options).unwrap();
     }
 
     #[test]
-    fn a_write_that_may_not_wait_is_refused_whole_in_a_write_stall() {
+    fn try_write_writes_nothing_during_a_write_stall() {
         let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { write_buffer_bytes: 64 << 10, ..RocksOptions::default() };
         let engine = RocksEngine::open(directory.path(), &options).unwrap();
@@ -237,11 +231,11 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_waits_and_is_refused_all_the_same_has_failed() {
+    fn a_rejected_blocking_write_fails_the_engine() {
         let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { write_buffer_bytes: 64 << 10, ..RocksOptions::default() };
         let mut engine = RocksEngine::open(directory.path(), &options).unwrap();
-        // What RocksDB answers to those who wait, if an error stands in the way of flushes and compactions.
+        // Simulates the error that a waiting write gets when a background error blocks flushes and compactions.
         std::sync::Arc::get_mut(&mut engine.shared).unwrap().unsynced.set_no_slowdown(true);
         stop_writes_at(&engine, "1");
         let mut batch = WriteBatch::new();
@@ -263,14 +257,14 @@ mod tests {
     }
 
     #[test]
-    fn nobody_who_writes_waits_for_a_flush_that_is_held_back() {
+    fn writes_do_not_wait_for_a_delayed_flush() {
         let directory = tempfile::tempdir().unwrap();
         let options = RocksOptions { write_buffer_bytes: 1 << 20, ..RocksOptions::default() };
         let engine = RocksEngine::open(directory.path(), &options).unwrap();
         let (db, family) = (&engine.shared.db, engine.shared.family(Cf::Lock));
         db.put_cf(family, b"first", b"lock").unwrap();
         db.flush_cf(family).unwrap();
-        // As if compactions were far behind: another flush would stop all writers, and so waits, here for ever.
+        // Simulates a compaction backlog: another flush would stall all writes, so RocksDB delays it indefinitely.
         let behind = [
             ("disable_auto_compactions", "true"),
             ("level0_file_num_compaction_trigger", "1"),
@@ -289,12 +283,12 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_wait_to_be_merged_hold_no_write_back() {
+    fn uncompacted_level0_tables_do_not_stall_writes() {
         for cf in [Cf::Default, Cf::Lock] {
             let directory = tempfile::tempdir().unwrap();
             let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
             let (db, family) = (&engine.shared.db, engine.shared.family(cf));
-            // As if compactions of other data took all the time.
+            // Simulates compactions being fully occupied with other data.
             db.set_options_cf(family, &[("level0_file_num_compaction_trigger", "1000")]).unwrap();
             let mut batch = WriteBatch::new();
             batch.put(Cf::Raw, b"key", b"value");

@@ -1,15 +1,17 @@
-//! The write-back buffer: locks and apply states, which [may be deferred](crate::deferred), are kept in memory, where
-//! they are also looked up, and written to RocksDB from time to time. Most locks come and go in between and never get
-//! there.
+//! The write-back buffer. Locks and apply states [may be deferred](crate::deferred), so they are written to and read
+//! from memory, and only periodically written to RocksDB. Most locks are deleted before then and never reach RocksDB.
 //!
 //! ```text
-//!   write ─► what may wait ─► next buffer ────┐ published before RocksDB writes, and the only one once it has:
-//!        └─► the rest ──► RocksDB, sequence n ┤ a view takes the one that goes with its sequence number
-//!                 ▲                           ▼
-//!                 └── with it, all that waits: after 4 MiB, before a sync, beside other records of `Cf::Raft`
+//!   write ─┬─► deferred operations ─► next buffer ─────────┬─► a view uses the buffer that matches the
+//!          └─► other operations ────► RocksDB, sequence n ─┘   sequence number of its snapshot
+//!
+//!   The next buffer is published before the RocksDB write, and replaces the current buffer after it.
+//!   A write-back adds all deferred operations to the RocksDB batch: after 4 MiB of batches, before a sync,
+//!   and with any other write to `Cf::Raft`.
 //! ```
 //!
-//! Invariant: a buffer that has locks has all of them, and RocksDB's own are those as of the last time.
+//! Invariant: the buffer holds either all locks or none. While it holds them, RocksDB has the locks as of the last
+//! write-back.
 
 use std::collections::HashMap;
 
@@ -24,26 +26,27 @@ use crate::memory::{Table, keys_within};
 use crate::raft_keys::{apply_state_group, apply_state_key};
 use crate::{Cf, KeyRange, Result, WriteOp};
 
-/// Bytes of batches after which deferred writes go to RocksDB: so much of the raft log is applied once more after a
-/// crash.
-const WAITING_BYTES_MAX: usize = 4 << 20;
-/// Maximum size of the locks in memory. If there are more, RocksDB alone has them.
+/// The total size of batches that triggers a write-back. It bounds how much of the Raft log is replayed after a crash.
+const WRITE_BACK_BYTES: usize = 4 << 20;
+/// The maximum size of the locks in memory. Above this size, locks are stored only in RocksDB.
 const LOCK_BYTES_MAX: usize = 16 << 20;
-/// Locks are taken back into memory if they are at most so many bytes, and so many deleted ones lie between.
-const LOCK_BYTES_AGAIN: usize = 256 << 10;
-const DELETED_BETWEEN_MAX: u64 = 10_000;
+/// Locks are reloaded into memory if they total at most this size, and if the scan never has to skip more than
+/// `RELOAD_TOMBSTONES_MAX` consecutive tombstones.
+const RELOAD_LOCK_BYTES_MAX: usize = 256 << 10;
+const RELOAD_TOMBSTONES_MAX: u64 = 10_000;
 
-/// Write-back buffer at one moment: a clone is O(1) and never changes.
+/// A version of the write-back buffer. Cloning is O(1), and a clone is not affected by later writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WriteBackBuffer {
-    /// All locks; `None`: RocksDB alone has them.
+    /// All locks, or `None` if the locks are stored only in RocksDB.
     locks: Option<Table>,
     lock_bytes: usize,
     /// The apply states that RocksDB does not have yet, by region.
     applied: OrdMap<u64, ApplyState>,
 }
 
-/// An apply state without pointers. Every batch copies nodes of the map, and need not touch reference counts for that.
+/// An apply state, stored inline. Every batch copies nodes of the map, and inline values avoid updating reference
+/// counts in those copies.
 #[derive(Clone, Copy, Debug)]
 struct ApplyState {
     len: u8,
@@ -62,29 +65,29 @@ impl ApplyState {
     }
 }
 
-/// Write-back buffers, and the sequence numbers of RocksDB that go with them.
+/// The write-back buffer that readers see, and the RocksDB sequence number that it corresponds to.
 #[derive(Debug, Default)]
 pub(super) struct Published {
     /// RocksDB's last sequence number.
     pub(super) sequence: u64,
     pub(super) now: WriteBackBuffer,
-    /// Buffer as of the write in progress, for when that becomes visible.
-    pub(super) coming: Option<WriteBackBuffer>,
+    /// The buffer after the write in progress, for snapshots that already include that write.
+    pub(super) in_flight: Option<WriteBackBuffer>,
 }
 
-/// State for the writer alone.
+/// Tracks the deferred writes. Only the writer uses this state.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    /// Locks that may have changed since the last write to RocksDB, and true for those that it has.
+pub(super) struct DeferredWrites {
+    /// The keys whose locks may have changed since the last write-back. The value is true if RocksDB has a lock there.
     locks: HashMap<Bytes, bool>,
-    /// Bytes of all batches since then.
+    /// The total size of the batches since the last write-back.
     bytes: usize,
-    /// Bytes of the batches before, back to RocksDB's last flush.
+    /// The total size of the batches before the last write-back, since a flush was last requested.
     pub(super) unflushed_bytes: usize,
 }
 
 impl WriteBackBuffer {
-    /// Value at `key`; `None`: RocksDB has to be asked.
+    /// Looks up `key`. The outer `None` means that the caller must read from RocksDB.
     pub(super) fn get(&self, cf: Cf, key: &[u8]) -> Option<Option<Bytes>> {
         match cf {
             Cf::Lock => self.locks.as_ref().map(|locks| locks.get(key).cloned()),
@@ -93,7 +96,7 @@ impl WriteBackBuffer {
         }
     }
 
-    /// All locks, unless RocksDB alone has them.
+    /// All locks, or `None` if the locks are stored only in RocksDB.
     pub(super) fn locks(&self) -> Option<&Table> {
         self.locks.as_ref()
     }
@@ -103,9 +106,9 @@ impl WriteBackBuffer {
         self.applied.keys().any(|group| range.contains(&apply_state_key(*group)))
     }
 
-    /// Applies an operation to the buffer; false: it belongs to RocksDB. Too much may be noted in `waiting`, never too
-    /// little, so that it need not be taken back if the write is refused.
-    pub(super) fn take(&mut self, op: &WriteOp<'_>, waiting: &mut Waiting) -> bool {
+    /// Applies an operation to the buffer. Returns false if the operation must be written to RocksDB now. Extra keys in
+    /// `deferred` are harmless, so `deferred` needs no rollback if the write is rejected.
+    pub(super) fn take(&mut self, op: &WriteOp<'_>, deferred: &mut DeferredWrites) -> bool {
         match op {
             WriteOp::Put { cf: Cf::Raft, key, value }
                 if let Some((group, state)) = apply_state_group(key).zip(ApplyState::new(value)) =>
@@ -120,42 +123,42 @@ impl WriteBackBuffer {
                 let is_kept = |(group, _): &(u64, _)| !(*start..*end).contains(&apply_state_key(*group).as_slice());
                 self.applied = std::mem::take(&mut self.applied).into_iter().filter(is_kept).collect();
             }
-            WriteOp::Put { cf: Cf::Lock, key, value } => self.put_lock(key, value, waiting),
-            WriteOp::Delete { cf: Cf::Lock, key } => self.delete_lock(key, waiting),
+            WriteOp::Put { cf: Cf::Lock, key, value } => self.put_lock(key, value, deferred),
+            WriteOp::Delete { cf: Cf::Lock, key } => self.delete_lock(key, deferred),
             WriteOp::DeleteRange { cf: Cf::Lock, start, end } => {
                 let keys = self.locks.as_ref().map(|locks| keys_within(locks, start, end));
-                keys.iter().flatten().for_each(|key| self.delete_lock(key, waiting));
+                keys.iter().flatten().for_each(|key| self.delete_lock(key, deferred));
             }
             _ => {}
         }
-        op.may_wait() && self.locks.is_some()
+        op.is_deferrable() && self.locks.is_some()
     }
 
-    fn put_lock(&mut self, key: &[u8], value: &[u8], waiting: &mut Waiting) {
+    fn put_lock(&mut self, key: &[u8], value: &[u8], deferred: &mut DeferredWrites) {
         let Some(locks) = &mut self.locks else { return };
         let key = Bytes::copy_from_slice(key);
         self.lock_bytes += key.len() + value.len();
         let before = locks.insert(key.clone(), Bytes::copy_from_slice(value));
         self.lock_bytes -= before.as_ref().map_or(0, |before| key.len() + before.len());
-        waiting.locks.entry(key).or_insert(before.is_some());
+        deferred.locks.entry(key).or_insert(before.is_some());
     }
 
-    fn delete_lock(&mut self, key: &[u8], waiting: &mut Waiting) {
+    fn delete_lock(&mut self, key: &[u8], deferred: &mut DeferredWrites) {
         let Some((key, before)) = self.locks.as_mut().and_then(|locks| locks.remove_with_key(key)) else { return };
         self.lock_bytes -= key.len() + before.len();
-        waiting.locks.entry(key).or_insert(true);
+        deferred.locks.entry(key).or_insert(true);
     }
 
-    /// True if deferred writes have to go to RocksDB now, because they are too many.
-    pub(super) fn is_too_much(&self, waiting: &mut Waiting, batch_bytes: usize) -> bool {
-        waiting.bytes += batch_bytes;
-        waiting.bytes >= WAITING_BYTES_MAX || self.lock_bytes > LOCK_BYTES_MAX
+    /// Counts a batch of `batch_bytes`, and returns true if a size limit now requires a write-back.
+    pub(super) fn needs_write_back(&self, deferred: &mut DeferredWrites, batch_bytes: usize) -> bool {
+        deferred.bytes += batch_bytes;
+        deferred.bytes >= WRITE_BACK_BYTES || self.lock_bytes > LOCK_BYTES_MAX
     }
 
-    /// Adds all deferred writes to `batch`. Locks that are too many leave the memory with it.
-    pub(super) fn bring(&mut self, waiting: &Waiting, shared: &Shared, batch: &mut rocksdb::WriteBatch) {
+    /// Adds all deferred writes to `batch`. If the locks exceed `LOCK_BYTES_MAX`, also drops them from memory.
+    pub(super) fn write_back(&mut self, deferred: &DeferredWrites, shared: &Shared, batch: &mut rocksdb::WriteBatch) {
         let (lock, raft) = (shared.family(Cf::Lock), shared.family(Cf::Raft));
-        for (key, is_there) in &waiting.locks {
+        for (key, is_there) in &deferred.locks {
             match self.locks.as_ref().and_then(|locks| locks.get(key)) {
                 Some(value) => batch.put_cf(lock, key, value),
                 None if *is_there => batch.delete_cf(lock, key),
@@ -170,17 +173,17 @@ impl WriteBackBuffer {
         }
     }
 
-    /// Loads all locks of RocksDB into memory, if they are not too many. Nothing is deferred, and nobody writes.
+    /// Loads all locks from RocksDB into memory, if they fit. There must be no deferred or concurrent writes.
     pub(super) fn load_locks(&mut self, shared: &Shared) -> Result<()> {
         (self.locks, self.lock_bytes) = (None, 0);
         let mut options = ReadOptions::default();
-        options.set_max_skippable_internal_keys(DELETED_BETWEEN_MAX);
+        options.set_max_skippable_internal_keys(RELOAD_TOMBSTONES_MAX);
         let mut iterator = shared.db.raw_iterator_cf_opt(shared.family(Cf::Lock), options);
         let (mut locks, mut bytes) = (Table::new(), 0);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
             bytes += key.len() + value.len();
-            if bytes > LOCK_BYTES_AGAIN {
+            if bytes > RELOAD_LOCK_BYTES_MAX {
                 return Ok(());
             }
             locks.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
@@ -188,7 +191,7 @@ impl WriteBackBuffer {
         }
         match iterator.status() {
             Ok(()) => (self.locks, self.lock_bytes) = (Some(locks), bytes),
-            // Too many deleted ones: another time.
+            // There are too many tombstones. The next write-back tries again.
             Err(error) if error.kind() == rocksdb::ErrorKind::Incomplete => {}
             Err(error) => return Err(from_rocks(error)),
         }
@@ -196,8 +199,8 @@ impl WriteBackBuffer {
     }
 }
 
-impl Waiting {
-    /// Forgets all deferred writes: RocksDB has them.
+impl DeferredWrites {
+    /// Resets the state after a write-back.
     pub(super) fn clear(&mut self) {
         self.locks.clear();
         self.unflushed_bytes += std::mem::take(&mut self.bytes);
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn rocksdb_never_hears_of_locks_that_come_and_go() {
+    fn short_lived_locks_never_reach_rocksdb() {
         let (_directory, engine) = open();
         let sequence_number = || engine.shared.db.latest_sequence_number();
         let before = sequence_number();
@@ -242,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_write_of_an_apply_state_counts_whatever_its_size() {
+    fn the_last_apply_state_wins_regardless_of_size() {
         let ((_directory, engine), key) = (open(), apply_state_key(7));
         for bytes in [33, 0, 100, APPLY_STATE_BYTES_MAX, APPLY_STATE_BYTES_MAX + 1, 1] {
             write(&engine, false, |batch| batch.put(Cf::Raft, &key, &vec![7; bytes]));
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn locks_that_are_too_many_leave_the_memory_and_come_back() {
+    fn locks_over_the_limit_are_evicted_and_later_reloaded() {
         let (_directory, engine) = open();
         let in_memory = || engine.shared.published.read().now.locks().is_some();
         let value = vec![7; 64 << 10];

@@ -7,7 +7,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use super::{Run, Wanted, is_before};
 use crate::failpoint::{self, SUMMARIES_FROM_OLD_VIEWS, SUMMARIES_MISS_OLD_TIMESTAMPS, SUMMARIES_SERVE_OLD_VIEWS};
-use crate::read_cache::{Moment, between_keys};
+use crate::read_cache::{WriteBounds, between_keys};
 use crate::{KeyRange, prefix};
 
 /// Memory of an entry besides its key, in a tree whose nodes are half full.
@@ -77,7 +77,7 @@ impl SummaryMap {
     }
 
     /// The first run within `range`, which is not empty.
-    pub(super) fn first_run(&self, range: KeyRange<'_>, wanted: Wanted, view: Moment) -> Option<Run> {
+    pub(super) fn first_run(&self, range: KeyRange<'_>, wanted: Wanted, view: WriteBounds) -> Option<Run> {
         let must_read = |summary: &Summary| match wanted {
             Wanted::All => true,
             Wanted::Unsummarized => {
@@ -118,7 +118,7 @@ impl SummaryMap {
 
     /// Keeps what `view` shows of `range`, which holds whole keys. If that is out of date, the range keeps its bounds
     /// but gets a summary of its own: the next reader is then disturbed only by writes within it.
-    pub(super) fn narrow(&mut self, range: KeyRange<'_>, read: Summary, view: Moment) {
+    pub(super) fn narrow(&mut self, range: KeyRange<'_>, read: Summary, view: WriteBounds) {
         self.replace(range, |old| {
             if old.written > view.applied && !failpoint::is_on(SUMMARIES_FROM_OLD_VIEWS) {
                 Summary { records: read.records, added: 0, ..old }
@@ -202,7 +202,7 @@ mod tests {
         let mut map = SummaryMap::new(10, 20_000);
         for number in 0..10_000u32 {
             let (start, end) = (number.to_be_bytes(), (number + 1).to_be_bytes());
-            map.narrow(KeyRange::new(&start, &end), read, Moment { applied: 0, announced: 0 });
+            map.narrow(KeyRange::new(&start, &end), read, WriteBounds { applied: 0, announced: 0 });
             assert!(map.bytes() <= 20_000);
         }
         assert_eq!(map.bytes(), map.entries.keys().map(|start| ENTRY_BYTES + start.len()).sum::<usize>());

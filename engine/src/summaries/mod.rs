@@ -31,7 +31,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub use self::codec::recode_summaries;
 pub use self::cursor::{SkippingCursor, summarize};
 use self::map::SummaryMap;
-use crate::read_cache::Moment;
+use crate::read_cache::WriteBounds;
 use crate::{Cf, KeyRange, ReadView, WriteBatch, WriteOp, fail_point};
 
 /// Size of the journal at which the writer applies it, because nobody else has.
@@ -85,7 +85,7 @@ struct Journal {
 #[derive(Clone, Copy, Debug)]
 pub struct SummaryView<'s> {
     pub(crate) summaries: &'s Summaries,
-    pub(crate) moment: Moment,
+    pub(crate) moment: WriteBounds,
 }
 
 impl Wanted {

@@ -24,6 +24,8 @@ mod memory_pressure;
 mod order;
 mod pending_view;
 mod raw_endings;
+mod requests;
+mod responses;
 mod safe_point;
 mod stages;
 mod standby;
@@ -40,7 +42,7 @@ use nokv_percolator::{Commit, CommitBy, Get, Key, Mutation, MutationOp, Prewrite
 use nokv_proto::metapb::{Peer, Region, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::{Config, Raftstore, RequestContext, RunningStore, StoreError, bootstrap, open};
-use nokv_transport::{Network, OutgoingSnapshot, RegionId, SendRefused, StoreId};
+use nokv_transport::{Inbox, Network, OutgoingSnapshot, RegionId, SendRefused, StoreId};
 use parking_lot::{Condvar, Mutex};
 
 use super::{ExecuteError, Executor, ExecutorOptions, RawSpace, RawWrite};
@@ -52,6 +54,7 @@ const STORE: StoreId = StoreId(1);
 pub(crate) struct Rig {
     pub(crate) executor: Executor<MemoryEngine>,
     raftstore: Raftstore<MemoryEngine>,
+    inbox: Arc<dyn Inbox>,
     log: Arc<HeldLog>,
     failures: Arc<AtomicUsize>,
     running: Option<RunningStore>,
@@ -77,7 +80,7 @@ impl Rig {
             parts.store.campaign_first(RegionId(1)).unwrap();
             parts.store.campaign_first(RegionId(2)).unwrap();
         }
-        let raftstore = opened.handle.clone();
+        let (raftstore, inbox) = (opened.handle.clone(), Arc::new(opened.inbox.clone()));
         let network: Arc<dyn Network> = Arc::new(Nowhere);
         let running = opened.start(&network, &never_fails()).unwrap();
         let failures = Arc::new(AtomicUsize::new(0));
@@ -86,7 +89,7 @@ impl Rig {
             counted.fetch_add(1, Ordering::SeqCst);
         });
         let executor = Executor::new(raftstore.clone(), options, on_failure);
-        let rig = Rig { executor, raftstore, log, failures, running: Some(running) };
+        let rig = Rig { executor, raftstore, inbox, log, failures, running: Some(running) };
         for region in [1, 2] {
             rig.until_led(region).await;
         }

@@ -2,8 +2,6 @@
 //! section 2.2 of the Percolator paper. The key errors are TiKV's. As in TinyKV, a commit exactly *at* the start
 //! timestamp is also a conflict.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use nokv_engine::failpoint::{
     self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, IGNORE_LOCK_CONSTRAINTS, OVERLOOK_NEWER_COMMITS,
@@ -11,13 +9,13 @@ use nokv_engine::failpoint::{
 };
 use nokv_engine::{Cf, ReadView, WriteBatch};
 
+use super::{InlineValues, PrewriteOptions};
 use crate::effects::user_key;
 use crate::holders::exclusive_record;
 use crate::versions::{TxnRecord, Versions, find_change, find_txn_record};
 use crate::{
-    Assertion, AssertionLevel, ConflictReason, Holders, INLINE_VALUE_BYTES_MAX, Key, KeyError, KeyGuard, KnownRecords,
-    Lock, LockKind, Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind,
-    WriteRecord,
+    Assertion, AssertionLevel, ConflictReason, Holders, Key, KeyError, KeyGuard, KnownRecords, Lock, LockKind,
+    Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
 };
 
 /// A prewrite stops checking keys when its errors exceed this size, because each error may contain a long primary key.
@@ -53,10 +51,6 @@ pub struct Prewrite {
     pub assertion_level: AssertionLevel,
 }
 
-/// The `for_update_ts` that the client expects in the pessimistic lock of each key. A different value means that the
-/// lock was lost and then acquired again by a delayed request, so the client may not have seen the newest value.
-pub type LockConstraints = BTreeMap<Key, Timestamp>;
-
 /// Commit protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CommitBy {
@@ -73,24 +67,6 @@ pub enum CommitBy {
     /// locks. If an earlier attempt has already prewritten one of the keys, the prewrite falls back to two-phase
     /// commit.
     OnePhase,
-}
-
-/// Size limits for values that a prewrite stores inline, in the lock or write record. An inline value saves one write
-/// to `Cf::Default`, and one lookup per read.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InlineValues {
-    one_phase_bytes: usize,
-    /// This limit is lower because locks are kept in memory, and a value in a lock is replicated again at commit. It
-    /// does not apply to two-phase commits, which may have any number of keys.
-    async_commit_bytes: usize,
-}
-
-impl InlineValues {
-    /// The limits for records that every release can read.
-    pub const SHORT: Self = Self { one_phase_bytes: SHORT_VALUE_BYTES_MAX, async_commit_bytes: SHORT_VALUE_BYTES_MAX };
-    /// The limits for records that only release 0.4 and later can read.
-    pub const LONG: Self = Self { one_phase_bytes: INLINE_VALUE_BYTES_MAX, async_commit_bytes: 512 };
 }
 
 /// Result of a prewrite.
@@ -125,60 +101,15 @@ impl Prewrite {
     /// # Errors
     /// See [`crate::Error`].
     pub fn execute<V: ReadView>(&self, view: &V) -> Result<Outcome<PrewriteReply>> {
-        self.execute_knowing(view, KnownRecords::NONE)
+        self.execute_with(view, PrewriteOptions::default())
     }
 
-    /// Like [`Prewrite::execute`], but skips the lookups of records that `known` rules out.
+    /// Like [`Prewrite::execute`], with options.
     ///
     /// # Errors
     /// See [`crate::Error`].
-    pub fn execute_knowing<V: ReadView>(&self, view: &V, known: KnownRecords<'_>) -> Result<Outcome<PrewriteReply>> {
-        self.execute_constrained(view, known, &LockConstraints::new())
-    }
-
-    /// Like [`Prewrite::execute_knowing`], but replies [`KeyError::PessimisticLockNotFound`] for each pessimistic lock
-    /// that violates `constraints`.
-    ///
-    /// # Errors
-    /// See [`crate::Error`].
-    pub fn execute_constrained<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        constraints: &LockConstraints,
-    ) -> Result<Outcome<PrewriteReply>> {
-        self.execute_inlining(view, known, constraints, InlineValues::SHORT)
-    }
-
-    /// Like [`Prewrite::execute_constrained`], but with the given size limits for inline values.
-    ///
-    /// # Errors
-    /// See [`crate::Error`].
-    #[doc(hidden)]
-    pub fn execute_inlining<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        constraints: &LockConstraints,
-        inline: InlineValues,
-    ) -> Result<Outcome<PrewriteReply>> {
-        self.execute_after_copy(view, known, constraints, inline, Timestamp::ZERO)
-    }
-
-    /// Like [`Prewrite::execute_inlining`], but stores `copied_ts` in each new exclusive lock (see
-    /// [`Holders::copied_ts`]).
-    ///
-    /// # Errors
-    /// See [`crate::Error`].
-    #[doc(hidden)]
-    pub fn execute_after_copy<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        constraints: &LockConstraints,
-        inline: InlineValues,
-        copied_ts: Timestamp,
-    ) -> Result<Outcome<PrewriteReply>> {
+    pub fn execute_with<V: ReadView>(&self, view: &V, options: PrewriteOptions<'_>) -> Result<Outcome<PrewriteReply>> {
+        let PrewriteOptions { known, constraints, inline, copied_ts } = options;
         let mut findings = Vec::with_capacity(self.mutations.len());
         let mut reply = PrewriteReply::default();
         let mut error_bytes = 0;

@@ -136,6 +136,7 @@ impl Scheduler {
         if leads {
             let moved = cost - info.flow.follower_cost();
             let followers = stores_of(info).into_iter().filter(|store| *store != from && look.may_lead(info, *store));
+            let followers = followers.filter(|to| look.transfer_pays(from, *to));
             if let Some(to) = followers.filter(better(moved)).min_by_key(least) {
                 return Some(Plan::new(Kind::Hot, reason(to), info, vec![Step::Transfer(to)]));
             }

@@ -55,7 +55,7 @@ impl Scheduler {
             let from = info.leader_store()?;
             // If the best follower is only busy, it is waited for: a second choice would have to pass a leader on.
             let fit = healthy_followers(look, info).filter(|to| look.heartbeats.may_lead(*to));
-            let best = fit.min_by_key(|to| (look.leaders(*to), *to));
+            let best = fit.filter(|to| look.transfer_pays(from, *to)).min_by_key(|to| (look.leaders(*to), *to));
             let to = best.filter(|to| leaders - look.leaders(*to) > 1 && look.may_lead(info, *to))?;
             self.keeps_shards_even(look, info, Duty::Leader, (from, to)).then(|| transfer(look, info, from, to))
         })
@@ -66,7 +66,8 @@ impl Scheduler {
         let mut free = free.filter(|info| self.is_free(info, look.state, look.now_ms) && look.may_lead(info, to));
         free.find_map(|info| {
             let from = info.leader_store().filter(|from| look.leaders(*from) - leaders > 1)?;
-            self.keeps_shards_even(look, info, Duty::Leader, (from, to)).then(|| transfer(look, info, from, to))
+            let is_gain = look.transfer_pays(from, to) && self.keeps_shards_even(look, info, Duty::Leader, (from, to));
+            is_gain.then(|| transfer(look, info, from, to))
         })
     }
 

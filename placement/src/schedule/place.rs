@@ -91,6 +91,11 @@ impl Look<'_> {
             && self.influence.of(store).transfers < self.state.settings().transfers_per_store
     }
 
+    /// See [`Heartbeats::transfer_pays`].
+    pub(super) fn transfer_pays(&self, from: StoreId, to: StoreId) -> bool {
+        self.heartbeats.transfer_pays(from, to, self.state.settings().hot_bytes_min)
+    }
+
     /// The store that should lead a region if `except` may not.
     pub(super) fn transferee(&self, info: &RegionInfo, except: StoreId) -> Option<StoreId> {
         let others = info.voters().map(|peer| StoreId(peer.store_id)).filter(|store| *store != except);

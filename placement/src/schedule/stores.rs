@@ -11,6 +11,7 @@ use nokv_raftstore::StoreId;
 
 use super::Scheduler;
 use super::space::space_failpoints::LEAD_ON_FULL_STORES;
+use crate::regions::Flow;
 use crate::state::{Settings, State};
 
 /// Slow score (of 100) from which a store gets no leaders, whatever the others report. Lower scores stand for the
@@ -28,6 +29,8 @@ const COMPARED_MS: u64 = 60_000;
 const SATURATED_PERCENT: u64 = 60;
 /// A machine has spare CPU if this share of one core is idle.
 const SPARE_PERCENT: u64 = 75;
+/// The idle times of two machines are equal if they differ by less than this share of one core.
+const IDLE_NOISE_PERCENT: u64 = 30;
 
 /// Heartbeat of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,11 +119,13 @@ pub(super) struct Heartbeats {
     heard: BTreeMap<StoreId, (u64, StoreReport)>,
     slow: BTreeSet<StoreId>,
     cpus: BTreeMap<StoreId, CpuReport>,
+    /// The load of each store by its own count. The sum of its regions' flows drops for seconds after a split.
+    loads: BTreeMap<StoreId, u64>,
 }
 
 impl Heartbeats {
     pub(super) fn new(began_ms: u64) -> Self {
-        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new(), cpus: BTreeMap::new() }
+        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new(), cpus: BTreeMap::new(), loads: BTreeMap::new() }
     }
 
     pub(super) fn heartbeat_age_ms(&self, store: StoreId, now_ms: u64) -> u64 {
@@ -158,6 +163,16 @@ impl Heartbeats {
         from != to
             && self.cpus.get(&from).is_none_or(CpuReport::is_saturated)
             && self.cpus.get(&to).is_none_or(has_spare)
+    }
+
+    /// False if `from` has a load of at least `load_min`, and the machine of `to` has neither spare CPU nor more idle
+    /// time than the machine of `from`. The leaders of one store share syncs and frames, so such a transfer lowers the
+    /// rate. Only balancing obeys this rule; evictions do not.
+    pub(super) fn transfer_pays(&self, from: StoreId, to: StoreId, load_min: u64) -> bool {
+        let is_loaded = load_min != 0 && self.loads.get(&from).is_some_and(|load| *load >= load_min);
+        let idle = |store| self.cpus.get(&store).map(|cpu| cpu.idle_percent);
+        !is_loaded
+            || idle(from).zip(idle(to)).is_none_or(|(from, to)| to >= SPARE_PERCENT.min(from + IDLE_NOISE_PERCENT))
     }
 
     /// True if it may be given leaders.
@@ -203,6 +218,11 @@ impl Scheduler {
             Some(cpu) => cpus.insert(store, cpu),
             None => cpus.remove(&store),
         };
+    }
+
+    /// Records the load of all replicas of a store, from its heartbeat.
+    pub fn on_store_flow(&mut self, store: StoreId, flow: Flow) {
+        Arc::make_mut(&mut self.heartbeats).loads.insert(store, flow.leader_cost());
     }
 
     /// If a store's disk is much slower than those of most others: the least duration of its syncs, in milliseconds.

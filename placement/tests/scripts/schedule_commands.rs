@@ -147,6 +147,7 @@ impl World {
         let has_cpu = arguments.has("thread");
         let cpu = CpuReport::new(arguments.number("thread")?, arguments.number("idle")?);
         self.scheduler.on_store_cpu(store, has_cpu.then_some(cpu));
+        self.scheduler.on_store_flow(store, Flow { write_bytes: arguments.number("write")?, ..Flow::default() });
         Ok(String::new())
     }
 

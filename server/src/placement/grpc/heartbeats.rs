@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::{Code, Status, Streaming};
 
 use super::calls::last_of;
-use super::wire::{header, next_step, refusal, report};
+use super::wire::{flow, header, next_step, refusal, report};
 use crate::placement::Grant;
 use crate::placement::leader::leader_loop::Job;
 use crate::placement::leader::pushes::pushed_between;
@@ -41,6 +41,7 @@ impl<E: Engine> Placement<E> {
             stopping: stats.is_stopping,
             slow_score: stats.slow_score,
         };
+        let flow = flow(stats.interval, [stats.bytes_written, stats.keys_written, stats.bytes_read, stats.keys_read]);
         let now_ms = self.now_ms();
         let (known, version, nokv_stores_digest) = self.look(|leader| {
             let record = leader.state.store(id);
@@ -48,6 +49,7 @@ impl<E: Engine> Placement<E> {
             if known.is_some() {
                 leader.scheduler.on_store(id, report, now_ms);
                 leader.scheduler.on_store_cpu(id, crate::pd_client::cpu_usages::decode(&stats.cpu_usages));
+                leader.scheduler.on_store_flow(id, flow);
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
                 self.inner.health.lock().on_stray_regions(id, stats.nokv_stray_regions);

@@ -70,7 +70,6 @@ pub(crate) fn change_refused(refusal: &Refusal) -> PlacementChangeResponse {
 
 /// A region's heartbeat, as the state takes it.
 pub(crate) fn report(request: RegionHeartbeatRequest) -> Report {
-    let seconds = request.interval.map_or(1, |it| it.end_timestamp.saturating_sub(it.start_timestamp)).max(1);
     let peer = |stats: &pdpb::PeerStats| {
         stats.peer.map(|peer| DownPeer { peer: PeerId(peer.id), seconds: stats.down_seconds })
     };
@@ -82,13 +81,18 @@ pub(crate) fn report(request: RegionHeartbeatRequest) -> Report {
         down: request.down_peers.iter().filter_map(peer).collect(),
         size_bytes: request.approximate_size,
         keys: request.approximate_keys,
-        flow: Flow {
-            write_bytes: request.bytes_written / seconds,
-            records: request.keys_written / seconds,
-            read_bytes: request.bytes_read / seconds,
-            lookups: request.keys_read / seconds,
-        },
+        flow: flow(
+            request.interval,
+            [request.bytes_written, request.keys_written, request.bytes_read, request.keys_read],
+        ),
     }
+}
+
+/// The rates of a heartbeat that has counted these bytes written, records written, bytes read and lookups.
+pub(super) fn flow(interval: Option<pdpb::TimeInterval>, counts: [u64; 4]) -> Flow {
+    let seconds = interval.map_or(1, |it| it.end_timestamp.saturating_sub(it.start_timestamp)).max(1);
+    let [write_bytes, records, read_bytes, lookups] = counts.map(|count| count / seconds);
+    Flow { write_bytes, records, read_bytes, lookups }
 }
 
 /// An operator step, as the answer to a region's heartbeat.

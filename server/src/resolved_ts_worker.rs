@@ -62,7 +62,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
         join4(
             executor.watch_waiting_commits(),
             executor.follow_mode(),
-            executor.date_leaderships(),
+            executor.timestamp_leaderships(),
             self.keep_turning(),
         )
         .await;

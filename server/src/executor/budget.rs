@@ -1,15 +1,22 @@
-//! How many writes may be under way on this node, and how large together. A write is counted until its outcome is
-//! known, even if nobody waits for it any more: what is bounded is memory, not time.
+//! Limits on the number and the size of the writes in flight on a node. A write counts until its outcome is known, even
+//! if its client has given up, because the limits protect memory.
+//!
+//! Near the process's memory limit, writes that add data and large reads are rejected. Commits, rollbacks and deletions
+//! continue, because they end transactions and free memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use nokv_engine::Engine;
 use nokv_raftstore::RegionError;
 
-/// Backoff that a client is asked for when the budget is used up.
+use super::Executor;
+use crate::response_memory::memory_is_short;
+
+/// The backoff in the error for an exhausted budget.
 const BACKOFF_MS: u64 = 50;
 
-/// Counts what is under way.
+/// Counts the writes in flight.
 #[derive(Debug)]
 pub(super) struct Budget {
     commands: AtomicUsize,
@@ -17,10 +24,10 @@ pub(super) struct Budget {
     commands_max: usize,
     bytes_max: usize,
     /// The process is close to its memory limit.
-    pub(super) is_memory_short: AtomicBool,
+    is_memory_short: AtomicBool,
 }
 
-/// A write's share; given back when dropped.
+/// A write's share of the budget, which is returned when the charge is dropped.
 #[derive(Debug)]
 pub(super) struct Charge {
     budget: Arc<Budget>,
@@ -33,7 +40,7 @@ impl Budget {
         Self { commands, bytes, commands_max, bytes_max, is_memory_short: AtomicBool::new(false) }
     }
 
-    /// Commands under way, and their bytes.
+    /// The number of writes in flight, and their bytes.
     pub(super) fn in_use(&self) -> (usize, usize) {
         (self.commands.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed))
     }
@@ -41,9 +48,9 @@ impl Budget {
     /// Counts a write of `bytes`.
     ///
     /// # Errors
-    /// [`RegionError::ServerIsBusy`] with the bound that it would exceed.
+    /// [`RegionError::ServerIsBusy`] with the limit that the write would exceed.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Charge, RegionError> {
-        // Counted first and looked at afterwards, so that two at a time cannot both take the last place.
+        // The write is counted before the check, so that two concurrent writes cannot both take the last place.
         let commands = self.commands.fetch_add(1, Ordering::Relaxed) + 1;
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let charge = Charge { budget: self.clone(), bytes };
@@ -65,6 +72,22 @@ impl Drop for Charge {
     }
 }
 
+impl<E: Engine> Executor<E> {
+    /// Records whether the process is close to its memory limit.
+    pub fn note_memory(&self, is_short: bool) {
+        self.budget.is_memory_short.store(is_short, Ordering::Relaxed);
+    }
+
+    /// The last value that [`Executor::note_memory`] has recorded.
+    pub fn is_memory_short(&self) -> bool {
+        self.budget.is_memory_short.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn check_memory(&self) -> Result<(), RegionError> {
+        if self.is_memory_short() { Err(memory_is_short()) } else { Ok(()) }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn each_bound_refuses_with_its_reason_and_a_refusal_costs_nothing() {
+    fn each_limit_has_its_reason_and_a_rejected_write_is_not_counted() {
         let budget = Arc::new(Budget::new(2, 100));
         let first = budget.charge(60).unwrap();
         assert!(reason(budget.charge(41)).contains("100 bytes"));

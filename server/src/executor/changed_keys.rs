@@ -1,14 +1,15 @@
-//! What has changed between two timestamps: the keys of a range, for the expiry sweep, and the deletion of one key.
-//! In a range, a locked key counts as changed, so the caller need not resolve locks to learn that nothing else has.
+//! The keys of a range that have changed between two timestamps, for the expiry sweep.
+//! A locked key counts as changed, so the caller need not resolve locks to learn that no other key has changed.
 
 use bytes::Bytes;
 use nokv_engine::{Cf, Cursor as _, Engine, KeyRange, ReadView, SkippingCursor, Wanted};
-use nokv_percolator::{Found, Get, Key, Reply, Timestamp, last_write};
+use nokv_percolator::{Key, Reply, Timestamp};
 use nokv_raftstore::{RegionView, RequestContext};
 
 use super::read::clip;
+use super::safe_point::check_at_least;
 use super::steps::{Step, Steps};
-use super::{ExecuteError, Executor, ReadPurpose, RegionScan};
+use super::{Authorized, RegionScan, Rejection};
 
 /// A step ends at the first key behind this many records.
 const STEP_RECORDS: usize = 8_192;
@@ -64,25 +65,7 @@ impl<V: ReadView> Steps for Listing<V> {
     }
 }
 
-impl<E: Engine> Executor<E> {
-    /// The deletion after `after`, as an empty value, of a key that `get` has found absent. That read has waited for
-    /// the commits up to its timestamp.
-    pub(crate) async fn deletion(
-        &self,
-        context: &RequestContext,
-        get: &Get,
-        after: Timestamp,
-    ) -> Result<Reply<Option<Found>>, ExecuteError> {
-        let view = self.view(context, [get.key.as_encoded()]).await?;
-        let oldest = after.min(get.read.version);
-        if let Err(error) = self.check_read(&view, oldest, |it| it.contains(get.key.as_encoded()))? {
-            return Ok(Err(error));
-        }
-        let written =
-            self.noted(context.region_id, self.checked(last_write(&view.view, &get.key, get.read.version)))?;
-        Ok(Ok(written.filter(|at| *at > after).map(|commit_ts| Found { value: Bytes::new(), commit_ts })))
-    }
-
+impl<E: Engine> Authorized<'_, E> {
     /// The first keys of a forward scan that may have changed after `since`, and whether the deleted ones are among
     /// them. Garbage collection removes deletions, but never the newest record of a key that exists.
     pub(crate) async fn changed_keys(
@@ -90,24 +73,19 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         mut scan: RegionScan,
         since: Timestamp,
-    ) -> Result<Reply<(Vec<Bytes>, bool)>, ExecuteError> {
-        match self.before_read(context, &scan.read).await? {
-            Ok(Some(capped)) => scan.read = *capped,
-            Ok(None) => {}
-            Err(error) => return Ok(Err(error)),
-        }
-        let mut answer = self.answer().of_scan();
+    ) -> Result<Reply<(Vec<Bytes>, bool)>, Rejection> {
+        let mut answer = self.response_memory().of_scan();
         answer.room().await?;
-        let view = self.view_of_scan(context, &scan).await?;
-        self.check_unfenced(context, ReadPurpose::Use).await?;
-        if let Err(error) = self.check_scan(&view, scan.read.version, KeyRange::new(&scan.lower, &scan.upper))? {
-            return Ok(Err(error));
-        }
-        let has_deletions = self.check_view(&view, since.min(scan.read.version))?.is_ok();
+        let view = match scan.view(self, context).await? {
+            Ok(view) => view,
+            Err(error) => return Ok(Err(error)),
+        };
+        let oldest = since.min(scan.read.version);
+        let has_deletions = check_at_least(oldest, self.oldest_readable(&view, oldest)?).is_ok();
         (scan.lower, scan.upper) = clip(&scan.lower, &scan.upper, &view.region);
         let steps = Listing { view, rest: scan, since, step_bytes: self.options.read_step_bytes, keys: Vec::new() };
         let listed = self.run_steps(steps, &mut answer).await;
-        let mut keys = self.noted(context.region_id, listed)?.keys;
+        let mut keys = self.report_missing_value(context.region_id, listed)?.keys;
         answer.finish(keys.last_mut());
         Ok(Ok((keys, has_deletions)))
     }

@@ -1,8 +1,8 @@
-//! Semi-synchronous replication on a store: responses to commits are held for clients that do not wait for the standby
-//! themselves, and resolved timestamps advance quickly while any commit of the cluster waits.
+//! Semi-synchronous replication on a store. The response to a commit is held until the standby confirms the commit,
+//! unless the client waits for the standby itself. Resolved timestamps advance faster while any commit waits.
 //!
-//! A region without a standby mark has no standby to wait for, so its commits need no word from placement. Its leader
-//! marks it when it learns of the semi-synchronous mode, and resolves no timestamp of that mode before. The change of
+//! A region without a standby mark has no standby, so its commits need no request to placement. A leader marks its
+//! regions when it learns of the semi-synchronous mode, and until then resolves no timestamp of that mode. A change of
 //! the mode waits for resolved timestamps, and so for all marks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -11,52 +11,48 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use nokv_client::{Confirmations, Unconfirmed};
+use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, ANSWER_UNCONFIRMED};
-use nokv_engine::{Engine, WriteBatch};
-use nokv_percolator::{BatchRollback, Holders, Key, KeyError, LockKind, Reply, Timestamp};
-use nokv_proto::kvrpcpb::Context;
+use nokv_percolator::{BatchRollback, CommitBy, Holders, Key, KeyError, LockKind, Prewrite, Reply, Timestamp};
 use nokv_proto::version::Feature;
-use nokv_raftstore::marks::{Instruction, Step};
+use nokv_raftstore::marks::StandbyMark;
 use nokv_raftstore::{RegionError, RequestContext};
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::{Authorized, ExecuteError, Executor};
+use super::write::reject_foreign_lock;
+use super::{Authorized, ExecuteError, Executor, Rejection};
 
-/// Responses that may be held. At half as many, new transactions are refused.
+/// The maximum number of held responses. At half of this number, new transactions are rejected.
 pub(super) const HELD_MAX: usize = 8_192;
-/// How long a store hurries after placement has said that a commit waits. It asks again after half of that.
+/// How long resolved timestamps advance faster after placement reports a waiting commit. The store polls at half-time.
 const HURRY_FOR: Duration = Duration::from_millis(100);
-/// The pause while there is nothing to watch, and after an error.
+/// The polling interval while no change feed runs, and the backoff after an error.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a store asks for the mode, which renews its lease.
+/// The interval at which a store requests the replication mode, which renews its lease on the mode.
 const MODE_EVERY: Duration = Duration::from_secs(1);
-/// The epoch of the mark that a leader sets. A primary's record has at least this one, and closes regions at a higher.
+/// The epoch of the mark that a leader sets. Placement's record has at least this epoch, and closes regions above it.
 const FIRST_EPOCH: u64 = 1;
-/// Regions that are marked side by side.
+/// The number of regions that are marked concurrently.
 const MARKS_AT_ONCE: usize = 64;
-/// client-go gives a request up 10 s after its `max_execution_duration_ms`. It reports an undetermined result only
-/// then: it retries a region error until it reports a failure. So its response is held for this much longer.
-const BEYOND_CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The longest that a request can make its response be held.
-const HOLD_MAX: Duration = Duration::from_secs(60);
+/// client-go times out 10 s after its `max_execution_duration_ms`, and only a timeout makes it report an undetermined
+/// result. So its response is held this much longer than that duration.
+const BEYOND_CLIENT_TIMEOUT_MS: u64 = 15_000;
+/// The longest hold that a request can demand.
+const HOLD_MAX_MS: u32 = 60_000;
 
 /// The store's duty to wait for the standby on behalf of a client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StandbyWait {
-    at_least: Duration,
+    at_least_ms: u32,
 }
 
 impl StandbyWait {
-    /// `None` if the client waits itself.
-    pub(crate) fn of(context: Option<&Context>) -> Option<Self> {
-        let context = context.filter(|context| !context.nokv_awaits_standby)?;
-        let at_least = match context.max_execution_duration_ms {
-            0 => Duration::ZERO,
-            ms => Duration::from_millis(ms).saturating_add(BEYOND_CLIENT_TIMEOUT).min(HOLD_MAX),
-        };
-        Some(Self { at_least })
+    /// The wait for a request with this `max_execution_duration_ms`; 0 = the request has no deadline.
+    pub(crate) fn new(duration_ms: u64) -> Self {
+        let at_least_ms = if duration_ms == 0 { 0 } else { duration_ms.saturating_add(BEYOND_CLIENT_TIMEOUT_MS) };
+        Self { at_least_ms: u32::try_from(at_least_ms).unwrap_or(u32::MAX).min(HOLD_MAX_MS) }
     }
 }
 
@@ -88,31 +84,29 @@ impl SemiSync {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Holds a reply that reports a commit at `commit_ts`, if the caller does not wait for the standby itself. The
-    /// error has the code `unconfirmed`, and is sent as a gRPC status.
-    pub(super) async fn await_standby(&self, region: RegionId, commit_ts: Timestamp) -> Result<(), RegionError> {
-        let Some(StandbyWait { at_least }) = self.wait_in(region, commit_ts) else { return Ok(()) };
-        let held = Box::pin(self.hold_commit(commit_ts, at_least)).await;
-        held.map_err(|unconfirmed| RegionError::ServerIsBusy { reason: unconfirmed.to_string(), backoff_ms: 0 })
+    /// Holds a response that reports a commit until the standby confirms it, if the client does not wait itself.
+    pub(super) async fn hold_response(&self, region: RegionId, commit_ts: Option<Timestamp>) -> Result<(), Rejection> {
+        let Some((commit_ts, wait)) = commit_ts.and_then(|ts| Some((ts, self.wait_in(region, ts)?))) else {
+            return Ok(());
+        };
+        let at_least = Duration::from_millis(wait.at_least_ms.into());
+        Box::pin(self.hold_commit(commit_ts, at_least)).await.map_err(Rejection::Unconfirmed)
     }
 
-    /// Admits a prewrite at about `now`, and returns whether it may commit in the way that it asks for. The locks of an
-    /// async commit stay until all its prewrites are answered, and would keep the standby from confirming it.
-    pub(super) async fn admit_beside_standby(
-        &self,
-        region: RegionId,
-        now: Timestamp,
-        is_async: bool,
-    ) -> Result<bool, RegionError> {
+    /// Admits a prewrite whose commit may be held. Returns false if the prewrite must not use async commit: its locks
+    /// stay until all prewrites have responded, and would keep the standby from confirming the commit.
+    pub(super) async fn admit_beside_standby(&self, region: RegionId, command: &Prewrite) -> Result<bool, RegionError> {
+        let now = command.start_ts.max(command.for_update_ts).max(command.min_commit_ts);
         let Some((_, confirmations)) = self.wait_in(region, now).zip(self.semi_sync.confirmations.as_ref()) else {
             return Ok(true);
         };
         self.admit_to_hold(now)?;
+        let is_async = matches!(command.commit_by, CommitBy::Async { .. });
         Ok(!is_async || Box::pin(confirmations.is_required(now)).await == Some(false))
     }
 
     /// Serves a client's rollback. client-rust takes an unconfirmed commit for a failed one, and then rolls back in all
-    /// regions at once. So where commits are held, the locks of a committed primary stay.
+    /// regions at once. So if commits may be held, the locks of a committed transaction are kept.
     pub(crate) async fn roll_back_uncommitted(
         &self,
         context: &RequestContext,
@@ -120,7 +114,7 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<Reply<()>, ExecuteError> {
         // The mark stays if the mode has changed since the commit.
         let holds_commits = self.wait_in(context.region_id, command.start_ts).is_some()
-            || self.standby_wait.is_some() && self.is_marked(context.region_id);
+            || self.request.standby_wait.is_some() && self.is_marked(context.region_id);
         if holds_commits
             && let Some(key) = Box::pin(self.primary_elsewhere(context, command)).await?
             && let Ok(commit_ts) = Box::pin(self.commit_ts_at(command.start_ts, key.clone())).await?
@@ -136,8 +130,8 @@ impl<E: Engine> Authorized<'_, E> {
         context: &RequestContext,
         command: &BatchRollback,
     ) -> Result<Option<Bytes>, ExecuteError> {
-        let view = self.view(context, command.keys.iter().map(Key::as_encoded)).await?;
-        if self.refuse_foreign(&view.view, command)?.is_some() {
+        let view = self.view_of_locks(context, &command.keys).await?;
+        if self.checked(reject_foreign_lock(self.caller.writable_keys(), &view.view, command))?.is_some() {
             return Ok(None);
         }
         for key in &command.keys {
@@ -149,10 +143,10 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(None)
     }
 
-    /// `None` if this store certainly need not hold a commit at `commit_ts`.
+    /// The wait for a commit at `commit_ts`; `None` if this store is certain that the commit needs no confirmation.
     fn wait_in(&self, region: RegionId, commit_ts: Timestamp) -> Option<StandbyWait> {
-        let (wait, confirmations) = self.standby_wait.zip(self.semi_sync.confirmations.as_ref())?;
-        // Leaders of release 0.3 set no marks, and a region that has left this store has taken its mark along.
+        let (wait, confirmations) = self.request.standby_wait.zip(self.semi_sync.confirmations.as_ref())?;
+        // Leaders of release 0.3 set no marks, and the mark of a region that has left this store is unknown.
         let may_have_standby = || {
             self.is_marked(region)
                 || self.raftstore.region(region).is_none()
@@ -168,7 +162,7 @@ impl<E: Engine> Executor<E> {
         (self.semi_sync.held.load(Ordering::Relaxed), self.semi_sync.unconfirmed.load(Ordering::Relaxed))
     }
 
-    /// Admits a prewrite, at about `now`, whose commit this store may have to hold.
+    /// Rejects a prewrite if too many responses are held. Otherwise starts to learn the replication mode at `now`.
     pub(crate) fn admit_to_hold(&self, now: Timestamp) -> Result<(), RegionError> {
         if self.semi_sync.held.load(Ordering::Relaxed) >= HELD_MAX / 2 {
             let reason = "too many commits are waiting for the standby".to_owned();
@@ -183,19 +177,15 @@ impl<E: Engine> Executor<E> {
         self.semi_sync.confirmations.as_ref().is_some_and(Confirmations::had_standby)
     }
 
-    /// The same, but it asks placement if that has not responded since this store started.
+    /// Like [`Executor::has_standby`], but sends a request if placement has not responded since this store started.
     pub(super) async fn learns_of_standby(&self) -> bool {
         let Some(confirmations) = &self.semi_sync.confirmations else { return false };
         confirmations.is_replicated(Timestamp::ZERO.next()).await.unwrap_or_else(|| self.has_standby())
     }
 
-    /// True if commits waited for that standby.
+    /// True if the replication mode was semi-synchronous when placement responded last.
     pub(crate) fn awaits_standby(&self) -> bool {
         self.has_standby() && self.semi_sync.confirmations.as_ref().is_some_and(Confirmations::was_required)
-    }
-
-    pub(super) fn is_marked(&self, region: RegionId) -> bool {
-        self.raftstore.standby_mark(region).epoch >= FIRST_EPOCH
     }
 
     /// True unless the mode at `ts` is known not to be the semi-synchronous one.
@@ -215,7 +205,7 @@ impl<E: Engine> Executor<E> {
             if self.awaits_standby() {
                 let mut unmarked = self.raftstore.leader_regions();
                 unmarked.retain(|region| !self.is_marked(*region));
-                // What fails is tried again in the next turn.
+                // A region that fails is retried in the next iteration.
                 let mark = |region| async move { drop(self.mark(region).await) };
                 stream::iter(unmarked).for_each_concurrent(MARKS_AT_ONCE, mark).await;
             }
@@ -224,8 +214,7 @@ impl<E: Engine> Executor<E> {
     }
 
     pub(super) async fn mark(&self, region_id: RegionId) -> Result<(), ExecuteError> {
-        let view = self.view_for_step(&RequestContext { region_id, ..RequestContext::default() }).await?;
-        self.replicate_step(&view, Instruction::of_standby(Step::MarkOpen, FIRST_EPOCH, 0), |_| WriteBatch::new()).await
+        self.set_mark(region_id, StandbyMark { epoch: FIRST_EPOCH, ..StandbyMark::default() }).await
     }
 
     /// Waits until a complete commit may be acknowledged: for the timeout of the mode, or `at_least`.
@@ -240,7 +229,7 @@ impl<E: Engine> Executor<E> {
         let outcome = if others < HELD_MAX {
             Box::pin(confirmations.wait(commit_ts, at_least..=Duration::MAX)).await
         } else {
-            // Uncounted, it slows its client down like any other request.
+            // The response no longer counts as held, so it slows its client down like any other request in flight.
             drop(counted);
             sleep(at_least).await;
             Err(Unconfirmed::new(commit_ts, "too many commits are waiting for the standby to confirm them"))

@@ -23,7 +23,7 @@ pub trait DeadlockDetector: Send + Sync + 'static {
 impl<E: Engine> Executor<E> {
     /// Reports waits and refuses transactions, for ever; returns at once if there is nobody to report to.
     pub async fn refuse_deadlocks(self) {
-        let Some(detector) = &self.deadlock_detector else { return };
+        let Some(detector) = &self.cluster.deadlock_detector else { return };
         let mut has_reported = false;
         loop {
             sleep(REPORT_INTERVAL).await;

@@ -6,8 +6,9 @@ use nokv_engine::{Engine, KeyRange, WriteBatch, failpoint};
 use nokv_percolator::Timestamp;
 use nokv_proto::version::Feature;
 use nokv_raftstore::marks::{Instruction, Step, intersection};
-use nokv_raftstore::{Proposal, RegionView, RequestContext};
+use nokv_raftstore::{RegionView, RequestContext};
 
+use super::admission::Access;
 use super::erasure::{Erasure, delete_all};
 use super::range_failpoints::DELETE_RANGE_UNORDERED;
 use super::raw_space::RawSpace;
@@ -49,24 +50,22 @@ impl<E: Engine> Executor<E> {
             true => None,
             false => Some(self.latch_range(region_id, lower.clone(), upper.clone()).await?),
         };
-        let view = self.view(context, first).await?;
-        self.check_writable(context).await?;
+        let (view, permit) = self.view(context, first, Access::Write).await?;
         if let RangeKind::Raw(space) = kind {
             space.check(&view.region)?;
         }
         let Some(range) = intersection(KeyRange::new(lower, upper), view.range()) else { return Ok(()) };
         view.check_open(range)?;
-        let (term, epoch, latch) = (view.term, view.epoch(), &latch);
+        let (permit, latch) = (&permit, &latch);
         let replicate = |batch: WriteBatch| async move {
-            let held = Box::new((latch.clone(), self.charge(batch.encoded_bytes())?));
-            let proposal = Proposal { region_id, term, epoch, batch, held };
+            let held = Box::new((latch.clone(), self.budget.charge(batch.encoded_bytes())?));
             let version = self.raftstore.cluster_version().get();
             if *kind == RangeKind::Transactional && version.enables(Feature::Restore) {
                 // Backups learn of the deletion from the history number.
                 let step = if version.enables(Feature::RangeHistory) { Step::Erase } else { Step::DeleteRange };
-                self.replicate_instructed(Instruction::of_range(step, 0, 0, range), proposal).await
+                self.replicate_instruction(permit, Instruction::of_range(step, 0, 0, range), &batch, held).await
             } else {
-                Ok(self.replicate(proposal).await?)
+                Ok(self.propose(permit, batch, held, None).await?)
             }
         };
         let RangeKind::Raw(space) = kind else { return self.erase(context, &view, range, replicate).await };
@@ -85,7 +84,7 @@ impl<E: Engine> Executor<E> {
         replicate: impl Fn(WriteBatch) -> F,
     ) -> Result<(), ExecuteError> {
         let safe_point = self.safe_point();
-        let horizon = self.max_ts_sync.timestamp().await.map_or(Timestamp::MAX, |now| now.later(FAR_AHEAD_MS));
+        let horizon = self.commit_order.allocate().await.map_or(Timestamp::MAX, |now| now.later(FAR_AHEAD_MS));
         let (mut erasure, mut is_logged) =
             (Erasure::new(&view.view, range, safe_point..=horizon), safe_point.is_zero());
         while let Some(batch) = self.checked(erasure.next_batch().await)? {

@@ -64,7 +64,7 @@ impl<E: Engine> Executor<E> {
         let Some(leader) = self.raftstore.leader_elsewhere(&context)? else {
             return self.delete_range(&context, part).await;
         };
-        let Some(leaders) = self.leaders.as_ref() else {
+        let Some(leaders) = self.cluster.leaders.as_ref() else {
             return Err(RegionError::NotLeader { region: context.region_id, leader: Some(leader) }.into());
         };
         Ok(leaders.delete_range(leader, &context, part).await?)

@@ -1,27 +1,29 @@
-//! Why a command has no answer. What the state of the keys does not allow *is* an answer, and stands in the reply.
-//! So each of these ends a request without a word about the keys, and says what the client does next.
+//! The errors that end a command without a result. A conflict with the state of a key is a result, and is in the reply.
+//! [`Rejection`] states the cause; [`ExecuteError`] is its public form, which states what the client does next.
 
+use nokv_client::Unconfirmed;
 use nokv_percolator::Error as MvccError;
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_raftstore::RegionError;
 use nokv_transport::RegionId;
 
+use super::Hold;
 use crate::response_memory::TooLarge;
 
-/// Why a command was not answered.
+/// Why a command has no result.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ExecuteError {
-    /// The region does not serve it; the client does what the error says.
+    /// The region does not serve the command. The region error tells the client what to do.
     #[error(transparent)]
     Region(#[from] RegionError),
-    /// The answer would be larger than an answer may be. The client asks for less at once.
+    /// The response would exceed its size limit. The client must request less data.
     #[error("the response would exceed the limit of {bytes_max} bytes; request less data at a time")]
     AnswerTooLarge {
-        /// The bound, in bytes.
+        /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// The transaction was to choose its own commit timestamp, and nothing else; but how far the region was read before
-    /// cannot be learned, because nobody gives out timestamps now. Nothing was written. The client tries again, or
-    /// commits in two phases.
+    /// The store cannot choose a commit timestamp because the oracle is unavailable, and the client does not accept a
+    /// fallback to two-phase commit. Nothing was written. The client retries, or commits in two phases.
     #[error(
         "no timestamps are to be had for region {region}, so a transaction cannot choose when it commits; try again"
     )]
@@ -29,8 +31,8 @@ pub enum ExecuteError {
         /// The region.
         region: RegionId,
     },
-    /// This machine failed, and the node knows. The client finds another leader once this one is gone.
-    /// Or a record lacks its value: then the node goes on, and the client gives up.
+    /// The storage of this node has failed. The node stops, and the client retries on the next leader. If only a value
+    /// is missing from a record, the node keeps running and the client gives up.
     #[error(transparent)]
     Machine(MvccError),
 }
@@ -38,5 +40,108 @@ pub enum ExecuteError {
 impl From<TooLarge> for ExecuteError {
     fn from(TooLarge(bytes_max): TooLarge) -> Self {
         Self::AnswerTooLarge { bytes_max }
+    }
+}
+
+/// The cause of a rejected request. `service/handlers/region_error.rs` maps it to the response.
+#[derive(Debug)]
+pub(crate) enum Rejection {
+    /// A cause that has its own public error.
+    Other(ExecuteError),
+    /// The store or placement runs on an old copy of its disk.
+    OldDisk(Hold),
+    /// The region was restored from a disk that is older than the cluster's promotion.
+    PrecedesPromotion,
+    /// The cluster is a standby, and the request is a write.
+    Standby,
+    /// The cluster is a standby, and the request reads raw keys.
+    RawKeysOnStandby,
+    /// The cluster is a standby that has no resolved timestamp yet.
+    StandbyBehind,
+    /// The region became a standby's region while the read was in flight.
+    RoleChanged,
+    /// A switchover or a fence has stopped new transactions.
+    Draining,
+    /// The cluster's standby was promoted, so the data here is stale.
+    Fenced,
+    /// The transaction began before this cluster was promoted.
+    BeganOnStandby,
+    /// The request names a history of the cluster that is not known to be the current history.
+    EndedHistory,
+    /// The write needs a timestamp, and placement does not respond.
+    PlacementUnreachable,
+    /// Async commit would keep a semi-synchronous standby from confirming the transaction.
+    AsyncCommitUnavailable,
+    /// The transaction is committed, but the semi-synchronous standby has not confirmed it.
+    Unconfirmed(Unconfirmed),
+}
+
+impl Rejection {
+    pub(crate) const OTHER_HISTORY: &str =
+        "the cluster has begun another history, or this store cannot reach placement";
+    pub(crate) const NO_ASYNC_COMMIT: &str =
+        "async commit is not available in semi-synchronous replication; commit in one or two phases";
+
+    /// `server_is_busy`: the client retries after `backoff_ms`.
+    pub(super) fn busy(reason: impl Into<String>, backoff_ms: u64) -> Self {
+        RegionError::ServerIsBusy { reason: reason.into(), backoff_ms }.into()
+    }
+}
+
+impl From<ExecuteError> for Rejection {
+    fn from(error: ExecuteError) -> Self {
+        Self::Other(error)
+    }
+}
+
+impl From<RegionError> for Rejection {
+    fn from(error: RegionError) -> Self {
+        Self::Other(error.into())
+    }
+}
+
+impl From<TooLarge> for Rejection {
+    fn from(error: TooLarge) -> Self {
+        Self::Other(error.into())
+    }
+}
+
+impl From<Rejection> for ExecuteError {
+    fn from(rejection: Rejection) -> Self {
+        let busy = |reason: &str, backoff_ms| RegionError::ServerIsBusy { reason: reason.to_owned(), backoff_ms };
+        Self::Region(match rejection {
+            Rejection::Other(error) => return error,
+            Rejection::OldDisk(hold) => hold.into(),
+            Rejection::PrecedesPromotion => busy(
+                "this store's disk is from before the cluster was promoted, and may have parts of transactions; \
+                 restore a backup, or accept the data with `nokv recover rewound`",
+                100,
+            ),
+            Rejection::Standby => {
+                RegionError::read_only("this cluster is a read-only standby; write to the primary cluster")
+            }
+            Rejection::RawKeysOnStandby => RegionError::read_only(
+                "this cluster is a standby, and raw keys are not replicated; use the primary cluster",
+            ),
+            Rejection::StandbyBehind => {
+                busy("this standby has not caught up with its primary yet, or placement is unavailable", 100)
+            }
+            Rejection::RoleChanged => busy("the replication role of the region has changed", 1),
+            Rejection::Draining => RegionError::read_only(
+                "this cluster is fenced or being switched over, and accepts no new writes; write to the new primary",
+            ),
+            Rejection::Fenced => RegionError::read_only(
+                "this cluster is fenced, because its standby was promoted; use the new primary, or read the old data \
+                 with `nokv export`",
+            ),
+            Rejection::BeganOnStandby => {
+                RegionError::read_only("the transaction began before this cluster was promoted; begin a new one")
+            }
+            Rejection::EndedHistory => busy(&tag(ErrorCode::HistoryEnded, Rejection::OTHER_HISTORY), 100),
+            // All clients except NoKV's Go client retry this error. client-rust gives up on `server_is_busy`.
+            Rejection::PlacementUnreachable => RegionError::TermMoved,
+            Rejection::AsyncCommitUnavailable => busy(Rejection::NO_ASYNC_COMMIT, 0),
+            Rejection::Unconfirmed(unconfirmed) => busy(&unconfirmed.to_string(), 0),
+        })
     }
 }

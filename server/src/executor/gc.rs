@@ -5,10 +5,10 @@
 
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::{GcCommand, GcPosition, Outcome, Timestamp};
-use nokv_raftstore::{Proposal, RegionExt as _, RequestContext};
+use nokv_raftstore::{RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
 
-use super::standby::pass_mark;
+use super::admission::Access;
 use super::{ExecuteError, Executor};
 
 /// Where the collection of a region stands, and how much a turn may do.
@@ -61,8 +61,8 @@ impl<E: Engine> Executor<E> {
         part: Option<KeyRange<'_>>,
     ) -> Result<GcTurnResult, ExecuteError> {
         let context = RequestContext { region_id: turn.region, ..RequestContext::default() };
-        let (outcome, proposal) = {
-            let view = self.view(&context, []).await?;
+        let (Outcome { batch, reply }, permit) = {
+            let (view, permit) = self.view(&context, [], Access::Maintain).await?;
             if view.epoch().version != turn.version {
                 let current = vec![view.region.as_ref().clone()];
                 return Err(nokv_raftstore::RegionError::EpochNotMatch { current }.into());
@@ -77,24 +77,17 @@ impl<E: Engine> Executor<E> {
                 records_max: turn.records_max,
                 batch_bytes_max: turn.batch_bytes_max,
             };
-            let Outcome { batch, reply } = self.checked(command.execute_skipping(&view.view))?;
-            let bytes = batch.encoded_bytes();
-            let held = Box::new(self.charge(bytes)?);
-            let proposal = Proposal { region_id: turn.region, term: view.term, epoch: view.epoch(), batch, held };
-            ((reply, bytes), pass_mark(&self.raftstore.standby_mark_of(&view)?, proposal))
+            (self.checked(command.execute_skipping(&view.view))?, permit)
         };
-        let (reply, bytes) = outcome;
+        let bytes = batch.encoded_bytes();
+        let held = Box::new(self.budget.charge(bytes)?);
         if bytes > 0 {
             if !turn.is_safe_point_logged {
                 // First of all, in the log of this very region: a replica that applies what follows has applied this.
                 self.raise_safe_point(&context, turn.safe_point).await?;
                 turn.is_safe_point_logged = true;
             }
-            let applied = {
-                let _after_steps = self.standby.collection.write();
-                self.propose(proposal, None)
-            };
-            applied.await?;
+            self.propose_collection(&permit, batch, held).await?;
         }
         let is_done = reply.next.is_none();
         turn.position = reply.next.unwrap_or_default();

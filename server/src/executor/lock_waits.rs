@@ -15,9 +15,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_channel::oneshot;
 use futures_util::future::poll_immediate;
 use nokv_engine::failpoint::{self, FORGET_FORMER_LEADERS_LOCKS, LOCKING_READS_KEEP_MAX_TS, OVERLOOK_DEADLOCKS};
-use nokv_engine::{Engine, fail_point};
+use nokv_engine::{Cf, Engine, WriteBatch, WriteOp, fail_point};
 use nokv_percolator::{
     CloseSharedLocks, ConflictReason, Key, KeyError, LockInfo, LockMode, PessimisticLock, PessimisticRollback,
     Timestamp, WaitFor,
@@ -25,9 +26,10 @@ use nokv_percolator::{
 use nokv_raftstore::RequestContext;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::locked_values::{LimitedLock, LockRefusal, LockReply};
+use super::write::encoded;
 use super::{Authorized, ExecuteError, Executor};
 use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 
@@ -39,6 +41,9 @@ const RECHECK: Duration = Duration::from_millis(200);
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// With so many waiters on a store, blind writes do not join them: they would fill the streams that commits need.
 const WAITERS_BEFORE_WRITES_MAX: usize = 512;
+
+/// The longest that a command delays its replication for the waiter that takes over its lock.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// The waits of one store.
 #[derive(Debug, Default)]
@@ -73,6 +78,27 @@ struct Entry {
     refused: Option<Vec<WaitFor>>,
     /// The highest `for_update_ts` up to which its transaction has released this key since the wait began.
     rolled_back: Option<Timestamp>,
+    /// Dropping this sender resumes the command that has released the lock.
+    handover: Option<oneshot::Sender<()>>,
+}
+
+/// Passes a lock to its next waiter within one log entry. The command that releases the lock wakes the Raft loop only
+/// after the next command on the key is proposed, or the waiter has gone.
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The handover that this command completes.
+    previous: Option<oneshot::Sender<()>>,
+    next: Option<oneshot::Receiver<()>>,
+}
+
+impl Handover {
+    /// Resumes the previous holder of the lock, and waits for the next holder. The command must have been proposed.
+    pub(super) async fn wait(self) {
+        drop(self.previous);
+        if let Some(next) = self.next {
+            let _ = Box::pin(timeout(HANDOVER_WAIT_MAX, next)).await;
+        }
+    }
 }
 
 /// A place in the queue of a key, until it is dropped.
@@ -95,8 +121,8 @@ impl LockWaits {
         let place = self.next.fetch_add(1, Ordering::Relaxed);
         let woken = Arc::new(Notify::new());
         let mut queue = self.queue.lock();
-        let own =
-            ((key.clone(), place), Entry { txn, holders, woken: woken.clone(), refused: None, rolled_back: None });
+        let entry = Entry { txn, holders, woken: woken.clone(), refused: None, rolled_back: None, handover: None };
+        let own = ((key.clone(), place), entry);
         let waits: Vec<WaitFor> = [(&own.0, &own.1)].into_iter().chain(queue.iter()).flat_map(waits_for).collect();
         let circle = WaitFor::find_circle(&waits, txn).filter(|_| !failpoint::is_on(OVERLOOK_DEADLOCKS));
         if let Some(circle) = circle {
@@ -149,21 +175,34 @@ impl LockWaits {
         }
     }
 
-    /// Wakes the first who waits for each of these keys (encoded). True if anybody waits.
-    pub(super) fn released<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> bool {
-        fail_point!(WAKE_NO_WAITER, return false);
+    /// Wakes the first waiter of each encoded key of a command that has been decided, if `batch` changes anything.
+    pub(super) fn wake_waiters<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, batch: &WriteBatch) -> Handover {
+        let mut handover = Handover::default();
+        let releases = || batch.ops().flatten().any(|op| matches!(op, WriteOp::Delete { cf: Cf::Lock, .. }));
+        self.for_first_waiters(keys, |entry| {
+            handover.previous = entry.handover.take().or(handover.previous.take());
+            if !batch.is_empty() {
+                entry.woken.notify_one();
+            }
+            if handover.next.is_none() && releases() {
+                (entry.handover, handover.next) = Some(oneshot::channel()).unzip();
+            }
+        });
+        handover
+    }
+
+    fn for_first_waiters<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>, mut wake: impl FnMut(&mut Entry)) {
+        fail_point!(WAKE_NO_WAITER, return);
         if self.count.load(Ordering::SeqCst) == 0 {
-            return false;
+            return;
         }
-        let (queue, mut has_woken) = (self.queue.lock(), false);
+        let mut queue = self.queue.lock();
         for key in keys {
             let first = (Bytes::copy_from_slice(key), 0);
-            if let Some((_, entry)) = queue.range(first..).next().filter(|((at, _), _)| at == key) {
-                entry.woken.notify_one();
-                has_woken = true;
+            if let Some((_, entry)) = queue.range_mut(first..).next().filter(|((at, _), _)| at == key) {
+                wake(entry);
             }
         }
-        has_woken
     }
 }
 
@@ -226,7 +265,7 @@ impl Drop for Wait<'_> {
         drop(queue);
         if !self.has_lock {
             // It may have been woken in the next one's place.
-            self.waits.released([&self.key[..]]);
+            self.waits.for_first_waiters([&self.key[..]], |entry| entry.woken.notify_one());
         }
     }
 }
@@ -305,7 +344,7 @@ impl<E: Engine> Authorized<'_, E> {
         context: &RequestContext,
         mut request: LockRequest,
     ) -> Result<LockReply, ExecuteError> {
-        let (mut answer, returns_values) = (self.answer(), request.command.returns_values);
+        let (mut answer, returns_values) = (self.response_memory(), request.command.returns_values);
         let counted = returns_values.then_some(&mut answer);
         let mut reply = self.lock_in_turn(context, &mut request, Wanted::Values, counted).await?;
         if let (true, Ok(values)) = (returns_values, &mut reply) {
@@ -334,9 +373,9 @@ impl<E: Engine> Authorized<'_, E> {
         let reply = self.lock_in_turn(context, &mut request, Wanted::NewestValue, None).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
         // Whoever commits next draws its timestamp above that.
-        self.until_passed(request.command.for_update_ts).await?;
+        self.commit_order.wait_until_passed(request.command.for_update_ts).await?;
         // client-go prewrites with the timestamp that it asked with, and may bring no newer one.
-        self.in_memory_locks.raise(request.command.for_update_ts);
+        self.commit_order.raise_max_ts(request.command.for_update_ts);
         Ok(Ok((values.into_iter().next().flatten(), request.command.for_update_ts)))
     }
 
@@ -356,7 +395,7 @@ impl<E: Engine> Authorized<'_, E> {
         let reads = command.returns_values || command.keys.iter().any(|(_, must_not_exist)| *must_not_exist);
         if reads
             && !failpoint::is_on(LOCKING_READS_KEEP_MAX_TS)
-            && let Err(error) = self.count_read(super::sequence::encoded(command), command.for_update_ts).await
+            && let Err(error) = self.commit_order.record_latched_read(encoded(command), command.for_update_ts).await
         {
             return Ok(Err(error.into()));
         }

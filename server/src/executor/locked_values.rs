@@ -9,7 +9,7 @@ use nokv_percolator::{
 };
 
 use super::WriteCommand;
-use super::restored_keys::RestoredKeys;
+use super::admission::RestoredKeys;
 
 /// Keys whose values are read before they are counted.
 const KEYS_AT_ONCE: usize = 4;

@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, Pair, Reply, Timestamp};
+use nokv_percolator::Key;
 use nokv_raftstore::RequestContext;
 use nokv_spaces::{IN_USE_END, RESERVED};
 
+use super::admission::Access;
 use super::read::clip;
-use super::{Authorized, DoomedRange, ExecuteError, RangeKind, RegionScan};
+use super::{Authorized, ClientKind, DoomedRange, ExecuteError, RangeKind};
 
 /// The first of NoKV's own keys and the first key behind them, encoded.
 static OWN_KEYS: LazyLock<[Bytes; 2]> =
@@ -27,23 +28,14 @@ pub(super) fn around_own_keys(lower: &Bytes, upper: &Bytes) -> Vec<(Bytes, Bytes
     before.into_iter().chain(behind).collect()
 }
 
+impl ClientKind {
+    /// True if a user key does not exist for this kind of client.
+    pub(crate) fn cannot_see(self, key: &[u8]) -> bool {
+        self != ClientKind::Own && (RESERVED..IN_USE_END).contains(&key)
+    }
+}
+
 impl<E: Engine> Authorized<'_, E> {
-    /// Whether a user key is hidden from the caller.
-    pub(crate) fn hides(&self, key: &[u8]) -> bool {
-        self.caller.is_foreign() && (RESERVED..IN_USE_END).contains(&key)
-    }
-
-    /// [`scan`](super::Executor::scan) of the keys that exist for the caller. `export_ts` is zero unless it is a page
-    /// of an export.
-    pub(crate) async fn scan_visible(
-        &self,
-        context: &RequestContext,
-        scan: &RegionScan,
-        export_ts: Timestamp,
-    ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
-        self.scan_hiding(context, scan, self.caller.is_foreign(), export_ts).await
-    }
-
     /// [`delete_range`](super::Executor::delete_range) of the keys that exist for the caller.
     pub(crate) async fn delete_visible(
         &self,
@@ -56,7 +48,8 @@ impl<E: Engine> Authorized<'_, E> {
         // Each part must begin in the region.
         let first = (!range.lower.is_empty()).then_some(range.lower.as_ref());
         self.admit(context, first)?;
-        let (lower, upper) = clip(&range.lower, &range.upper, &self.view(context, first).await?.region);
+        let region = self.view(context, first, Access::Maintain).await?.0.region;
+        let (lower, upper) = clip(&range.lower, &range.upper, &region);
         for part in self.visible_parts(&DoomedRange { lower, upper, kind: range.kind }) {
             self.delete_range(context, &part).await?;
         }
@@ -72,7 +65,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     fn visible_parts(&self, range: &DoomedRange) -> Vec<DoomedRange> {
-        if !self.caller.is_foreign() || range.kind != RangeKind::Transactional {
+        if self.request.client == ClientKind::Own || range.kind != RangeKind::Transactional {
             return vec![range.clone()];
         }
         let parts = around_own_keys(&range.lower, &range.upper).into_iter();

@@ -22,10 +22,9 @@ use futures_channel::oneshot;
 use nokv_engine::failpoint::{self, FOLLOW_FAILED_WRITES};
 use nokv_engine::{WriteBatch, WriteOp};
 use nokv_percolator::Key;
-use nokv_raftstore::Pipelined;
+use nokv_raftstore::{Leadership, Pipelined};
 use parking_lot::Mutex;
 
-use super::max_ts_sync::Leadership;
 use super::range_latches::Pass;
 
 /// A write with more keys or bytes, or behind a longer queue, keeps its latches until it is applied. Each command

@@ -1,190 +1,38 @@
-//! Prewrites of transactions that choose their own commit timestamp: in one phase, or asynchronously. Beside what every
-//! write does, such a one locks its keys in memory from before its bound is chosen until it is applied. Where that
-//! cannot be had it goes in two phases, and its answer says so: neither a bound nor a commit timestamp. Clients that
-//! are ready for this say how far ahead they let a store choose; to others (client-rust) that answer would read as a
-//! commit at timestamp 0, so they get an error, and nothing is written.
+//! Prewrites. In two-phase commit the client allocates the commit timestamp later. In one-phase commit and async commit
+//! the store chooses it, or falls back to two-phase commit if the oracle is unavailable.
 //!
-//! No bound lies ahead of the cluster's clock. So whoever commits in two phases after all, because another region could
-//! not let the transaction choose, draws a timestamp above every bound that its keys were given.
-//!
-//! A *blind write* has read nothing, so it is as if it had begun right before its commit: in one phase it conflicts
-//! with no commit, and takes its place above the newest one of its keys.
-//!
-//! Reads of the newest version do not raise `max_ts`. So a prewrite announces its locks when it arrives, which makes
-//! later ones wait, and commits above a timestamp that was allocated after the earlier ones. That needs no latch.
+//! A fallback returns no timestamp. Clients that handle it set `max_commit_ts`. client-rust does not, and would read
+//! the fallback as a commit at timestamp 0, so such a request gets an error and writes nothing.
 
-use nokv_engine::Engine;
-use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER, SERVE_FUTURE_READS};
+use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER};
+use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CommitBy, InMemoryLockGuard, InlineValues, KeyError, KeyGuard, LockConstraints, LockKind, Prewrite, PrewriteReply,
-    Timestamp,
+    CommitBy, ConflictReason, InMemoryLockGuard, InlineValues, Key, KeyError, KeyGuard, KnownRecords, LockConstraints,
+    LockInfo, LockKind, MutationOp, Outcome, Prewrite, PrewriteOptions, PrewriteReply, Timestamp,
 };
 use nokv_proto::version::Feature;
-use nokv_raftstore::{RegionError, RequestContext};
-use tokio::time::Instant;
+use nokv_raftstore::{Leadership, RequestContext};
 
-use super::commit_floors::Floor;
-use super::max_ts_sync::Leadership;
-use super::prewrite_order::{Place, PrewriteOrder};
-use super::read_timestamps::ReadTag;
-use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
-use super::write::{Plain, refusal_below};
-use super::{Authorized, ExecuteError, Executor, WriteCommand as _};
+use super::admission::RestoredKeys;
+use super::commit_order::{OracleRequest, PendingFloor};
+use super::safe_point::check_at_least;
+use super::write::{Basis, Decision, Plan};
+use super::{Authorized, ExecuteError, Executor, Rejection, TxnProgress, WriteCommand};
 
-/// Timestamps that are allocated at once, so that the blind writes which wait for a key can each take one.
-const TIMESTAMPS_FOR_BLIND_WRITES: u32 = 512;
-
-/// What a client asks of a prewrite besides the command.
+/// The fields of a prewrite request that are not part of Percolator's command.
 #[derive(Debug, Default)]
 pub(crate) struct PrewriteTerms {
     /// What the transaction's pessimistic locks must satisfy.
     pub(crate) constraints: LockConstraints,
     /// See [`Authorized::prewrite`].
     pub(crate) max_commit_ts: Timestamp,
-    /// The transaction has read nothing, holds no locks, and asks for one phase.
+    /// The transaction has read nothing, holds no locks, and requests one-phase commit.
     pub(crate) is_blind: bool,
-    /// The transaction learns how far its keys have been read, and commits above that.
-    pub(crate) learns_bound: bool,
-}
-
-/// The steps of a prewrite whose client chooses the commit timestamp. Its locks record how far they were copied.
-struct Locking<'a> {
-    plain: Plain<'a, Prewrite>,
-    constraints: &'a LockConstraints,
-    order: &'a PrewriteOrder,
-    /// Taken when the command is decided.
-    place: Option<Place<'a>>,
-    commit_floor: Option<Floor>,
-    /// The leadership under which `commit_floor` was noted, if it was.
-    noted_under: Option<Leadership>,
-}
-
-impl<E: Engine> Steps<E> for Locking<'_> {
-    type Reply = PrewriteReply;
-    type Command = Prewrite;
-
-    fn command(&self) -> &Prewrite {
-        self.plain.command
-    }
-
-    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
-        let (view, drawn) = Steps::<E>::view(&mut self.plain, executor, context).await?;
-        let leadership = Leadership::of(&view);
-        if drawn.is_some() || leadership.is_first() || !executor.records_copies(self.plain.command.start_ts) {
-            return Ok((view, drawn));
-        }
-        // It must not keep old data on disk while the oracle is asked.
-        drop(view);
-        Box::pin(executor.max_ts_sync.draw(leadership, executor)).await;
-        Steps::<E>::view(&mut self.plain, executor, context).await
-    }
-
-    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
-        let command = self.plain.command;
-        if let Some(refusal) = executor.checked(refusal_below(command, &basis.view, executor.safe_point()))? {
-            return Ok(refusal.into());
-        }
-        let floor = executor.floor_of_new_locks(basis.leadership, command.start_ts);
-        let copied_ts = floor.as_deref().copied().filter(|floor| *floor > command.start_ts).unwrap_or_default();
-        let known = executor.known_records(basis.drawn);
-        let decided = command.execute_after_copy(&basis.view, known, self.constraints, InlineValues::SHORT, copied_ts);
-        let outcome = executor.checked(decided)?;
-        // The floor would lack the copies of earlier leaders. All clients but NoKV's Go client retry this error.
-        let is_unknown = floor.is_some() && basis.drawn.is_none() && !basis.leadership.is_first();
-        if is_unknown && !outcome.batch.is_empty() && command.changed_keys().next().is_some() {
-            return Err(RegionError::TermMoved.into());
-        }
-        self.plain.undrawn = basis.drawn.is_none().then_some(basis.leadership);
-        self.place = Some(self.order.enter(command.start_ts, basis.leadership.region));
-        // A repeated prewrite may arrive after the commit timestamp was allocated. A counter is not allocated.
-        let holds_locks = || outcome.reply.errors.is_empty() && !command.only_checks();
-        if let Some(commit_floor) = &self.commit_floor
-            && (!outcome.batch.is_empty() || command.start_ts.is_counter() && holds_locks())
-        {
-            executor.commit_floors.note(command.start_ts, commit_floor.clone());
-            self.noted_under = Some(basis.leadership);
-        }
-        Ok(Decision { outcome, in_memory_locks: None, floor, reply_after: None })
-    }
-
-    async fn replicate(
-        &self,
-        executor: &Executor<E>,
-        applied: impl Future<Output = Result<(), RegionError>> + Send,
-    ) -> Result<(), RegionError> {
-        Steps::<E>::replicate(&self.plain, executor, applied).await
-    }
-}
-
-/// The steps of a prewrite that chooses its commit timestamp.
-struct Choosing<'a> {
-    command: Prewrite,
-    terms: &'a PrewriteTerms,
-    /// Its announced locks; `None` if it may not choose.
-    announced: Option<InMemoryLockGuard>,
-    /// The lower bound that was chosen for the commit timestamp; `None` after a fallback to two phases.
-    bound: Option<Timestamp>,
-}
-
-impl<E: Engine> Steps<E> for Choosing<'_> {
-    type Reply = PrewriteReply;
-    type Command = Prewrite;
-
-    fn command(&self) -> &Prewrite {
-        &self.command
-    }
-
-    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
-        if self.terms.is_blind && !failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) {
-            executor.raise_above_records(&mut self.command, self.terms.max_commit_ts).await;
-        }
-        executor.view_after_all_reads(context, &self.command).await
-    }
-
-    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<PrewriteReply>, ExecuteError> {
-        let (command, PrewriteTerms { constraints, max_commit_ts, is_blind, .. }) = (&mut self.command, self.terms);
-        if let Some(refusal) = executor.checked(refusal_below(command, &basis.view, executor.safe_point()))? {
-            return Ok(refusal.into());
-        }
-        let known = executor.known_records(basis.drawn);
-        let announced = self.announced.take().filter(|_| basis.drawn.is_some());
-        let (bound, in_memory_locks) = announced.and_then(|it| Some((it.choose(command, *max_commit_ts)?, it))).unzip();
-        match bound {
-            Some(bound) => command.min_commit_ts = bound,
-            None => command.commit_by = CommitBy::TwoPhases,
-        }
-        if *is_blind {
-            // Under the first guard, only a commit at or above the bound is a conflict.
-            let guard = if bound.is_some() { KeyGuard::OtherKey } else { KeyGuard::Prewrite };
-            command.mutations.iter_mut().for_each(|mutation| mutation.guard = guard);
-        }
-        self.bound = bound;
-        let is_upgraded = executor.raftstore.cluster_version().get().enables(Feature::InlineValues);
-        let inline = if is_upgraded { InlineValues::LONG } else { InlineValues::SHORT };
-        let outcome = executor.checked(command.execute_inlining(&basis.view, known, constraints, inline))?;
-        if !outcome.batch.is_empty() && bound.is_none() && max_commit_ts.is_zero() {
-            return Err(ExecuteError::ClockUnknown { region: basis.leadership.region });
-        }
-        // The timestamp that an earlier attempt chose may still be in the future.
-        let reply_after = Some(outcome.reply.min_commit_ts.max(outcome.reply.commit_ts));
-        Ok(Decision { outcome, in_memory_locks, floor: None, reply_after })
-    }
-
-    async fn replicate(
-        &self,
-        executor: &Executor<E>,
-        applied: impl Future<Output = Result<(), RegionError>> + Send,
-    ) -> Result<(), RegionError> {
-        match self.bound {
-            Some(bound) if !failpoint::is_on(SERVE_FUTURE_READS) => executor.replicate_at(bound, applied).await,
-            _ => applied.await,
-        }
-    }
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Runs a prewrite. If it is to choose its own commit timestamp, that is at most `max_commit_ts` or it goes in two
-    /// phases. Zero: there is no limit, and it does not go in two phases.
+    /// Runs a prewrite. If the store chooses the commit timestamp, it chooses at most `max_commit_ts`, or falls back to
+    /// two-phase commit. Zero means that there is no limit and no fallback.
     ///
     /// # Errors
     /// As [`Authorized::write`], and [`ExecuteError::ClockUnknown`].
@@ -194,159 +42,253 @@ impl<E: Engine> Authorized<'_, E> {
         command: Prewrite,
         max_commit_ts: Timestamp,
     ) -> Result<PrewriteReply, ExecuteError> {
-        self.prewrite_on(context, command, &PrewriteTerms { max_commit_ts, ..PrewriteTerms::default() }).await
+        let terms = PrewriteTerms { max_commit_ts, ..PrewriteTerms::default() };
+        Ok(self.prewrite_with(context, command, &terms).await?.0)
     }
 
-    /// As [`Authorized::prewrite`], on further `terms`.
-    pub(crate) async fn prewrite_on(
+    /// Runs a prewrite. A two-phase `Mutate` also gets the lowest timestamp at which it may commit, if that is known.
+    pub(crate) async fn prewrite_with(
         &self,
         context: &RequestContext,
         command: Prewrite,
         terms: &PrewriteTerms,
-    ) -> Result<PrewriteReply, ExecuteError> {
-        let now = command.start_ts.max(command.for_update_ts).max(command.min_commit_ts);
-        let is_async = matches!(command.commit_by, CommitBy::Async { .. });
-        let may_choose = self.admit_beside_standby(context.region_id, now, is_async).await?;
-        if let Err(error) = self.check_timestamps(context, &command).await {
-            return Ok(PrewriteReply { errors: vec![error], ..PrewriteReply::default() });
+    ) -> Result<(PrewriteReply, Option<Timestamp>), Rejection> {
+        self.check_history(context.region_id).await?;
+        let may_choose = self.admit_beside_standby(context.region_id, &command).await?;
+        if let Err(error) = self.check_prewrite(context, &command).await {
+            return Ok((PrewriteReply { errors: vec![error], ..PrewriteReply::default() }, None));
         }
-        let chooses = match command.commit_by {
+        let store_chooses = match command.commit_by {
             CommitBy::TwoPhases => false,
-            // A bound or a fallback that no lock records would be known to the owner of the transaction alone.
+            // Without a lock, only the client would learn of the chosen timestamp or of a fallback.
             CommitBy::Async { .. } => !command.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS),
             CommitBy::OnePhase => true,
         };
-        if chooses {
-            return self
-                .run_in_turn(context, Choosing { command, terms, announced: None, bound: None }, may_choose)
-                .await;
+        if store_chooses {
+            return Ok((self.prewrite_choosing(context, command, terms, may_choose).await?, None));
         }
-        let commit_floor = self.floor_on_arrival(context.region_id, &command, terms).await;
-        let (plain, constraints, order) = (Plain::new(&command), &terms.constraints, &self.commit_floors.order);
-        let mut steps = Locking { plain, constraints, order, place: None, commit_floor, noted_under: None };
-        let reply = self.run_write(context, &mut steps).await?;
-        if let Some(place) = steps.place.take().filter(|_| reply.errors.is_empty()) {
-            if let Some((leadership, noted)) = steps.noted_under.zip(steps.commit_floor.as_ref()) {
-                self.raise_commit_floor(leadership, &command, noted).await;
-            }
-            place.until_first().await;
+        let floor = self.floor_on_arrival(context.region_id, &command).await;
+        let mut plan = TwoPhase { command: &command, constraints: &terms.constraints, floor };
+        let reply = self.run(context, &mut plan).await?;
+        self.finish_prewrite(plan.floor, &command, &reply).await?;
+        if !self.request.is_mutate || command.commit_by != CommitBy::TwoPhases || reply != PrewriteReply::default() {
+            return Ok((reply, None));
         }
-        self.pass_unchecked_records(&command).await?;
-        Ok(reply)
+        let keys: Vec<_> = command.keys().cloned().collect();
+        Ok((reply, Box::pin(self.min_commit_ts(context, &keys)).await?))
     }
 
-    /// Refuses timestamps in the future, and counts the check that a key is absent as a read.
-    async fn check_timestamps(&self, context: &RequestContext, command: &Prewrite) -> Result<(), KeyError> {
-        self.check_not_ahead(context, command.start_ts.max(command.for_update_ts)).await?;
-        if command.mutations.iter().any(|mutation| mutation.op.wants_absence()) {
-            self.count_read(encoded(command), command.start_ts).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs a prewrite. A blind write waits in the queue of a pessimistic lock that is in its way: locks are handed
-    /// from one waiter to the next, so it would never find the key free.
-    async fn run_in_turn(
+    /// Runs a one-phase or async prewrite. A blind write waits in the queue of a conflicting pessimistic lock. Such a
+    /// lock passes from one waiter to the next, so a retry by the client would never find the key free.
+    async fn prewrite_choosing(
         &self,
         context: &RequestContext,
-        mut steps: Choosing<'_>,
+        command: Prewrite,
+        terms: &PrewriteTerms,
         may_choose: bool,
-    ) -> Result<PrewriteReply, ExecuteError> {
-        let mut wait = None;
+    ) -> Result<PrewriteReply, Rejection> {
+        let is_async = command.commit_by != CommitBy::OnePhase;
+        let (mut plan, mut wait) = (Choosing { command, terms, announced: None, is_ready: false }, None);
         loop {
             if may_choose {
-                steps.announced = self.announce(context, &steps.command).await;
+                plan.announced = self.commit_order.announce(context.region_id, &plan.command).await;
             }
-            let reply = self.run_write(context, &mut steps).await?;
-            let may_wait = steps.terms.is_blind && steps.bound.is_some();
+            let reply = match self.run(context, &mut plan).await {
+                Err(Rejection::Other(ExecuteError::ClockUnknown { .. })) if is_async && self.awaits_standby() => {
+                    return Err(Rejection::AsyncCommitUnavailable);
+                }
+                result => result?,
+            };
             match reply.errors.first() {
                 Some(KeyError::Locked(lock))
-                    if may_wait
+                    if terms.is_blind
+                        && plan.command.commit_by == CommitBy::OnePhase
                         && lock.kind == LockKind::Pessimistic
-                        && Box::pin(self.lock_waits.wait_to_write(steps.command.start_ts, lock, &mut wait)).await => {}
+                        && Box::pin(self.lock_waits.wait_to_write(plan.command.start_ts, lock, &mut wait)).await => {}
                 _ => return Ok(reply),
             }
         }
     }
 }
 
-impl<E: Engine> Executor<E> {
-    /// Makes readers of the newest version wait for `command`, and raises it above those that have come before. `None`
-    /// if there is no timestamp for that.
-    async fn announce(&self, context: &RequestContext, command: &Prewrite) -> Option<InMemoryLockGuard> {
-        let announced = self.in_memory_locks.announce(command);
-        let turn = self.read_timestamps.of(context.region_id, encoded(command), ReadTag::default()).turn;
-        // The bound is chosen above `max_ts`.
-        self.in_memory_locks.raise(self.timestamp_after(turn).await?);
-        Some(announced)
+/// The plan of a prewrite whose client allocates the commit timestamp.
+struct TwoPhase<'a> {
+    command: &'a Prewrite,
+    constraints: &'a LockConstraints,
+    floor: PendingFloor<'a>,
+}
+
+impl TwoPhase<'_> {
+    /// True if the locks store the timestamp up to which their region was copied.
+    fn stores_copied_ts<E: Engine>(&self, executor: &Executor<E>) -> bool {
+        executor.commit_order.is_cluster_ts(self.command.start_ts)
+            && executor.raftstore.cluster_version().get().enables(Feature::CopiedTs)
+    }
+}
+
+impl Plan for TwoPhase<'_> {
+    type Command = Prewrite;
+
+    fn command(&self) -> &Prewrite {
+        self.command
     }
 
-    /// A view, and what was drawn for its leadership, if the transaction may choose its commit timestamp.
-    async fn view_after_all_reads(
-        &self,
-        context: &RequestContext,
-        command: &Prewrite,
-    ) -> Result<LeaderView<E>, ExecuteError> {
-        let view = self.view(context, encoded(command)).await?;
-        let leadership = Leadership::of(&view);
-        let drawn = self.max_ts_sync.drawn(leadership);
-        let is_unavailable = self.max_ts_sync.is_unavailable();
-        if drawn.is_some() && !is_unavailable && self.clock_allows(command) {
-            return Ok((view, drawn));
-        }
-        // It must not keep old data on disk while the oracle is asked.
-        drop(view);
-        if drawn.is_none() || is_unavailable {
-            self.max_ts_sync.draw(leadership, self).await;
-        }
-        if !self.clock_allows(command) {
-            // Whatever it says, the clock has the last word below.
-            let _ = Box::pin(self.await_clock(self.newest_bound(command))).await;
-        }
-        let view = self.view(context, encoded(command)).await?;
-        // How far a clock has come that does not answer is only supposed, and the next one may be behind.
-        let is_known = !self.max_ts_sync.is_unavailable() && self.clock_allows(command);
-        let drawn = self.max_ts_sync.drawn(Leadership::of(&view)).filter(|_| is_known);
-        Ok((view, drawn))
+    fn prepare<E: Engine>(&mut self, executor: &Executor<E>, leadership: Leadership) -> Option<OracleRequest> {
+        let is_unknown = executor.commit_order.earlier_leaders_ts(leadership).is_none();
+        (is_unknown && self.stores_copied_ts(executor)).then_some(OracleRequest::LeaderTs)
     }
 
-    /// Makes `command` ask for a commit timestamp above the records that this store has written to its keys; those of
-    /// earlier leaders lie below `max_ts`. The oracle must have passed it before it is chosen: whoever reads the newest
-    /// version sees the commit before its client does. Otherwise the record is left to the check for conflicts.
-    async fn raise_above_records(&self, command: &mut Prewrite, max_commit_ts: Timestamp) {
-        let above = command.keys().map(|key| self.newest_records.newest(key)).max().unwrap_or_default().next();
-        if above <= command.min_commit_ts || !max_commit_ts.is_zero() && above > max_commit_ts {
-            return;
+    fn decide<E: Engine>(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self>, Rejection> {
+        let (command, order) = (self.command, &executor.commit_order);
+        if let Some(rejection) = executor.checked(reject_below(command, &basis.view, executor.safe_point()))? {
+            return Ok(Decision::of(rejection));
         }
-        let has_passed = || {
-            above <= self.in_memory_locks.max_ts().next() || self.max_ts_sync.clock().has_passed(above, Instant::now())
+        let earlier = order.earlier_leaders_ts(basis.leadership);
+        let at_least = command.start_ts.max(earlier.unwrap_or_default());
+        let copied = self.stores_copied_ts(executor).then(|| order.hold_copies(basis.leadership.region, at_least));
+        let mut options = PrewriteOptions::new(order.known_records(basis.leader_ts), self.constraints);
+        options.copied_ts = copied.as_deref().copied().filter(|ts| *ts > command.start_ts).unwrap_or_default();
+        let outcome = executor.checked(command.execute_with(&basis.view, options))?;
+        // The new locks would not account for the copies that earlier leaders have served.
+        if copied.is_some() && earlier.is_none() && !outcome.batch.is_empty() && command.changed_keys().next().is_some()
+        {
+            return Err(Rejection::PlacementUnreachable);
+        }
+        self.floor.record_locks(basis.leadership, command, &outcome);
+        Ok(Decision { held: (None, copied), ..Decision::of(outcome) })
+    }
+}
+
+/// The plan of a prewrite whose commit timestamp the store chooses.
+struct Choosing<'a> {
+    command: Prewrite,
+    terms: &'a PrewriteTerms,
+    /// The in-memory locks; `None` if the prewrite must fall back to two-phase commit.
+    announced: Option<InMemoryLockGuard>,
+    /// The store knows the reads of earlier leaders, and the clock has reached the timestamp that it would choose.
+    is_ready: bool,
+}
+
+impl Plan for Choosing<'_> {
+    type Command = Prewrite;
+
+    fn command(&self) -> &Prewrite {
+        &self.command
+    }
+
+    fn prepare<E: Engine>(&mut self, executor: &Executor<E>, leadership: Leadership) -> Option<OracleRequest> {
+        self.announced.as_ref()?;
+        let (order, mut for_records) = (&executor.commit_order, None);
+        if self.terms.is_blind && !failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) {
+            for_records = order.raise_above_records(&mut self.command, self.terms.max_commit_ts);
+        }
+        let for_choice = order.missing_for_choice(leadership, &self.command);
+        self.is_ready = for_choice.is_none();
+        for_choice.or(for_records)
+    }
+
+    fn decide<E: Engine>(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self>, Rejection> {
+        let (command, PrewriteTerms { constraints, max_commit_ts, is_blind }) = (&mut self.command, self.terms);
+        if let Some(rejection) = executor.checked(reject_below(command, &basis.view, executor.safe_point()))? {
+            return Ok(Decision::of(rejection));
+        }
+        let announced = self.announced.take().filter(|_| self.is_ready);
+        let (chosen, in_memory_locks) =
+            announced.and_then(|it| Some((it.choose(command, *max_commit_ts)?, it))).unzip();
+        match chosen {
+            Some(chosen) => command.min_commit_ts = chosen,
+            None => command.commit_by = CommitBy::TwoPhases,
+        }
+        if *is_blind {
+            // With `OtherKey`, only a commit at or above the chosen timestamp is a conflict.
+            let guard = if chosen.is_some() { KeyGuard::OtherKey } else { KeyGuard::Prewrite };
+            command.mutations.iter_mut().for_each(|mutation| mutation.guard = guard);
+        }
+        let mut options = PrewriteOptions::new(executor.commit_order.known_records(basis.leader_ts), constraints);
+        if executor.raftstore.cluster_version().get().enables(Feature::InlineValues) {
+            options.inline = InlineValues::LONG;
+        }
+        let outcome = executor.checked(command.execute_with(&basis.view, options))?;
+        let chosen_ts = match chosen {
+            // The timestamp that an earlier attempt has chosen may still be in the future.
+            _ if outcome.batch.is_empty() => outcome.reply.min_commit_ts.max(outcome.reply.commit_ts),
+            None if max_commit_ts.is_zero() => {
+                return Err(ExecuteError::ClockUnknown { region: basis.leadership.region }.into());
+            }
+            chosen => chosen.unwrap_or_default(),
         };
-        if !has_passed() {
-            Box::pin(self.max_ts_sync.last_of(TIMESTAMPS_FOR_BLIND_WRITES)).await;
-        }
-        if has_passed() {
-            command.min_commit_ts = above;
-        }
+        Ok(Decision { outcome, held: (in_memory_locks, None), chosen_ts })
+    }
+}
+
+impl WriteCommand for Prewrite {
+    type Reply = PrewriteReply;
+
+    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
+        Prewrite::keys(self)
     }
 
-    /// Waits until the oracle is beyond the records of the keys that `command` has prewritten without a check for
-    /// conflicts. A store may have chosen the very timestamp that its client would allocate next.
-    async fn pass_unchecked_records(&self, command: &Prewrite) -> Result<(), RegionError> {
-        let unchecked = command.mutations.iter().filter(|mutation| mutation.guard == KeyGuard::OtherKey);
-        let newest = unchecked.map(|mutation| self.newest_records.newest(&mutation.key)).max();
-        match newest.filter(|newest| *newest >= command.start_ts && self.max_ts_sync.clock().has_reached(*newest)) {
-            Some(newest) => Box::pin(self.until_passed(newest.next())).await,
-            None => Ok(()),
-        }
+    fn bytes(&self) -> usize {
+        let mutation = |m: &nokv_percolator::Mutation| {
+            m.key.as_encoded().len() + self.primary.len() + m.op.value().map_or(0, bytes::Bytes::len)
+        };
+        self.mutations.iter().map(mutation).sum()
     }
 
-    /// Whether the bound that would be chosen now does not lie ahead of the cluster's clock.
-    fn clock_allows(&self, command: &Prewrite) -> bool {
-        self.max_ts_sync.clock().has_reached(self.newest_bound(command)) || failpoint::is_on(SERVE_FUTURE_READS)
+    fn locks_for(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
     }
 
-    /// The bound that would be chosen now lies right above this, or here.
-    fn newest_bound(&self, command: &Prewrite) -> Timestamp {
-        self.in_memory_locks.max_ts().max(command.start_ts).max(command.for_update_ts).max(command.min_commit_ts)
+    fn adds_data(&self) -> bool {
+        self.mutations.iter().any(|mutation| mutation.op.value().is_some())
     }
+
+    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
+        let changes = self.mutations.iter().filter(|m| m.op.value().is_some() || m.op == MutationOp::Delete);
+        changes.map(|mutation| &mutation.key)
+    }
+
+    fn progress<V: ReadView>(&self, _: &V, reply: &PrewriteReply) -> TxnProgress {
+        TxnProgress::of_prewrite(self, reply)
+    }
+
+    fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
+        Some(reply.min_commit_ts.max(reply.commit_ts)).filter(|commit_ts| !commit_ts.is_zero())
+    }
+
+    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
+        let keys = self.mutations.iter().map(|mutation| match mutation.guard {
+            KeyGuard::Prewrite => (&mutation.key, self.start_ts),
+            KeyGuard::PessimisticLock => (&mutation.key, self.start_ts.max(self.for_update_ts)),
+            KeyGuard::OtherKey => (&mutation.key, Timestamp::MAX),
+        });
+        let conflict = restored.conflict(keys, &self.primary, ConflictReason::Optimistic)?;
+        Ok(conflict.map(|error| PrewriteReply { errors: vec![error], ..PrewriteReply::default() }))
+    }
+
+    fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
+        let is_own = lock.start_ts == self.start_ts;
+        is_own.then(|| PrewriteReply { errors: vec![KeyError::Locked(lock)], ..PrewriteReply::default() })
+    }
+
+    fn decide<V: ReadView>(
+        &self,
+        view: &V,
+        known: KnownRecords<'_>,
+        safe_point: Timestamp,
+    ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
+        reject_below(self, view, safe_point)?.map_or_else(|| self.execute_knowing(view, known), Ok)
+    }
+}
+
+/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other.
+fn reject_below<V: ReadView>(
+    command: &Prewrite,
+    view: &V,
+    safe_point: Timestamp,
+) -> nokv_percolator::Result<Option<Outcome<PrewriteReply>>> {
+    if check_at_least(command.start_ts, safe_point).is_ok() {
+        return Ok(None);
+    }
+    Ok(Some(Outcome::unchanged(command.refuse_below(view, safe_point)?)))
 }

@@ -3,16 +3,16 @@
 //!
 //! Requests name keys as they are kept (see `raw_space.rs`); answers have them as clients do.
 
-use std::iter::once;
+use std::iter::{empty, once};
 
 use bytes::Bytes;
 use nokv_engine::{Cursor as _, Engine, KeyRange, ReadView};
-use nokv_percolator::{Error as MvccError, Timestamp};
+use nokv_percolator::Error as MvccError;
 use nokv_proto::metapb::Region;
-use nokv_raftstore::{RegionExt, RegionView, RequestContext};
+use nokv_raftstore::{RegionView, RequestContext};
 
 use super::raw_space::{RawSpace, RawValue};
-use super::read::{check_outset, clip};
+use super::read::{check_scan_start, clip};
 use super::steps::{Step, Steps};
 use super::{ExecuteError, Executor};
 use crate::response_memory::Growing;
@@ -78,16 +78,9 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         key: &[u8],
     ) -> Result<Option<(Bytes, u64)>, ExecuteError> {
-        let mut answer = self.answer();
+        let mut answer = self.response_memory();
         answer.room().await?;
-        let view = match self.follower_view(context, Timestamp::ZERO, |region| region.check_key(key)).await? {
-            Some(view) => view,
-            None => {
-                self.admit(context, [key])?;
-                self.view(context, [key]).await?
-            }
-        };
-        self.check_raw_readable(&view)?;
+        let view = self.view_to_read_raw(context, || once(key), |_| Ok(())).await?;
         let mut found = self.raw_look_up(&view, space, key)?;
         let bytes = found.as_ref().map_or(0, |(value, _)| value.len());
         answer.add(1, bytes)?;
@@ -122,7 +115,7 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         range: &RawRange,
     ) -> Result<Vec<RawPair>, ExecuteError> {
-        let mut answer = self.answer().of_scan();
+        let mut answer = self.response_memory().of_scan();
         let mut pairs = self.raw_scan_for(&mut answer, context, space, range, false).await?;
         answer.finish(pairs.last_mut().map(|(key, _)| key));
         Ok(pairs)
@@ -162,18 +155,10 @@ impl<E: Engine> Executor<E> {
         range: &RawRange,
     ) -> Result<RegionView<E::View>, ExecuteError> {
         let check = |region: &Region| {
-            check_outset(region, &range.lower, &range.upper, range.reverse)?;
+            check_scan_start(region, &range.lower, &range.upper, range.reverse)?;
             space.check(region)
         };
-        if let Some(view) = self.follower_view(context, Timestamp::ZERO, check).await? {
-            self.check_raw_readable(&view)?;
-            return Ok(view);
-        }
-        self.admit_if(context, check)?;
-        let view = self.view(context, []).await?;
-        // The region may have been split since it was admitted.
-        check(&view.region)?;
-        self.check_raw_readable(&view)?;
+        let view = self.view_to_read_raw(context, empty, check).await?;
         view.check_open(KeyRange::new(&range.lower, &range.upper))?;
         Ok(view)
     }

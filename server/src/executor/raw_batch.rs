@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use nokv_engine::{Engine, WriteBatch};
-use nokv_percolator::{LatchGuard, Timestamp};
-use nokv_proto::metapb::Region;
-use nokv_raftstore::{Proposal, RegionError, RegionExt as _, RequestContext};
+use nokv_percolator::LatchGuard;
+use nokv_raftstore::{RegionError, RequestContext};
 use tokio::sync::OwnedRwLockReadGuard;
 
+use super::admission::Access;
 use super::raw_space::{RawSpace, RawValue};
 use super::raw_ttl::schedule::RawEnding;
 use super::{ExecuteError, Executor, RawPair, RawRange};
@@ -38,17 +38,9 @@ impl<E: Engine> Executor<E> {
         keys: &[Bytes],
     ) -> Result<Vec<RawPair>, ExecuteError> {
         let all = || keys.iter().map(|key| &key[..]);
-        let mut answer = self.answer();
+        let mut answer = self.response_memory();
         answer.room().await?;
-        let check = |region: &Region| all().try_for_each(|key| region.check_key(key));
-        let view = match self.follower_view(context, Timestamp::ZERO, check).await? {
-            Some(view) => view,
-            None => {
-                self.admit(context, all())?;
-                self.view(context, all()).await?
-            }
-        };
-        self.check_raw_readable(&view)?;
+        let view = self.view_to_read_raw(context, all, |_| Ok(())).await?;
         let mut pairs = Vec::new();
         let mut turn_end = self.options.read_step_bytes;
         for (number, key) in (1..).zip(keys) {
@@ -90,7 +82,7 @@ impl<E: Engine> Executor<E> {
         ranges: &[RawRange],
         key_only: bool,
     ) -> Result<Vec<RawPair>, ExecuteError> {
-        let mut answer = self.answer().of_scan();
+        let mut answer = self.response_memory().of_scan();
         let mut pairs = Vec::new();
         for range in ranges {
             pairs.extend(self.raw_scan_for(&mut answer, context, space, range, key_only).await?);
@@ -122,27 +114,24 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(), ExecuteError> {
         let slots = if latches.is_some() { Vec::new() } else { self.share_raw_slots(writes).await? };
         let keys = || writes.iter().map(|write| write.key);
-        let mut admitted = self.admit_write(context, keys(), writes.iter().any(|write| write.value.is_some()))?;
-        self.check_writable(context).await?;
+        let adds_data = writes.iter().any(|write| write.value.is_some());
+        let (mut admitted, mut permit) = self.admit_write(context, keys(), adds_data, Access::Write).await?;
         let mut order = None;
         if space == RawSpace::Encoded {
             // No removal of ended keys that was decided before may come behind these.
             order = Some(self.raw_order(context).await?);
-            admitted = self.admit(context, keys())?;
+            (admitted, permit) = self.admit_write(context, keys(), adds_data, Access::Write).await?;
             space.check(&admitted.region)?;
         }
         let (batch, ending) = self.raw_effects(context, space, writes);
         if batch.is_empty() {
             return Ok(());
         }
-        let charge = self.charge(batch.encoded_bytes())?;
+        let charge = self.budget.charge(batch.encoded_bytes())?;
         admitted.load().write(keys);
         self.note_writes(context, space.into(), keys());
         self.limit_writes(space.into(), keys())?;
-        let (term, epoch) = (admitted.term, admitted.region.epoch());
-        let held = Box::new((latches, slots, order, ending, charge));
-        let proposal = Proposal { region_id: context.region_id, term, epoch, batch, held };
-        Ok(self.replicate(proposal).await?)
+        Ok(self.propose(&permit, batch, Box::new((latches, slots, order, ending, charge)), None).await?)
     }
 
     /// Waits for a removal of ended keys that is under way. To be held until the write is applied.

@@ -5,8 +5,9 @@ use std::iter::once;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_raftstore::{Proposal, RequestContext};
+use nokv_raftstore::RequestContext;
 
+use super::admission::Access;
 use super::raw_batch::RawWrite;
 use super::raw_space::RawSpace;
 use super::{ExecuteError, Executor};
@@ -25,17 +26,16 @@ impl<E: Engine> Executor<E> {
         write: RawWrite<'_>,
     ) -> Result<(bool, Option<Bytes>), ExecuteError> {
         let key = write.key;
-        self.admit_write(context, [key], write.value.is_some())?;
-        self.check_writable(context).await?;
+        self.admit_write(context, [key], write.value.is_some(), Access::Write).await?;
         let pass = self.pass_ranges(context.region_id, |range| range.contains(key)).await?;
         let latches = self.latch(once(key)).await?;
         let slot = self.take_raw_slot(key).await?;
         let order = if space == RawSpace::Encoded { Some(self.raw_order(context).await?) } else { None };
         let (batch, ending) = self.raw_effects(context, space, &[write]);
-        let charge = self.charge(batch.encoded_bytes())?;
-        let mut answer = self.answer();
+        let charge = self.budget.charge(batch.encoded_bytes())?;
+        let mut answer = self.response_memory();
         answer.room().await?;
-        let view = self.view(context, [key]).await?;
+        let (view, permit) = self.view(context, [key], Access::Write).await?;
         let mut found = self.raw_look_up(&view, space, key)?.map(|(value, _)| value);
         let bytes = found.as_ref().map_or(0, Bytes::len);
         answer.add(1, bytes)?;
@@ -47,11 +47,10 @@ impl<E: Engine> Executor<E> {
         view.load().write(|| once(key));
         self.note_writes(context, space.into(), [key]);
         self.limit_writes(space.into(), [key])?;
-        // Under the term of the view: nobody has written in between.
-        let (term, epoch) = (view.term, view.epoch());
         drop(view);
         let held = Box::new((pass, latches, slot, order, ending, charge));
-        self.replicate(Proposal { region_id: context.region_id, term, epoch, batch, held }).await?;
+        // The permit has the term of the view, so no other leader has written since the comparison.
+        self.propose(&permit, batch, held, None).await?;
         Ok((true, found))
     }
 
@@ -65,7 +64,10 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         writes: &[RawWrite<'_>],
     ) -> Result<(), ExecuteError> {
-        let latches = self.latch(writes.iter().map(|write| write.key)).await?;
+        // Admission may wait for placement, which must not happen under the latches.
+        let keys = || writes.iter().map(|write| write.key);
+        self.admit_write(context, keys(), false, Access::Write).await?;
+        let latches = self.latch(keys()).await?;
         self.raw_write_holding(context, space, writes, Some(latches)).await
     }
 }

@@ -74,7 +74,7 @@ impl<E: Engine> Executor<E> {
         for range in ranges {
             let view = self.raw_view_to_scan(context, space, range).await?;
             let steps = self.raw_steps(view, space, &RawRange { limit: usize::MAX, reverse: false, ..range.clone() });
-            let summed = self.run_steps(Summing { steps, sum }, &mut self.answer()).await?;
+            let summed = self.run_steps(Summing { steps, sum }, &mut self.response_memory()).await?;
             let read_bytes = usize::try_from(summed.sum.bytes - sum.bytes).unwrap_or(usize::MAX);
             summed.steps.view.load().scanned(0, read_bytes, &range.lower);
             sum = summed.sum;

@@ -10,7 +10,7 @@ use nokv_percolator::{
 };
 use nokv_raftstore::RequestContext;
 
-use super::{Authorized, CommitRefusal, ExecuteError};
+use super::{Authorized, ClientKind, CommitRejection, ExecuteError};
 
 /// What became of a transaction, to be made true of all its locks in a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl<E: Engine> Authorized<'_, E> {
         resolve: ResolveRegion,
         keys: Vec<Key>,
     ) -> Result<Reply<()>, ExecuteError> {
-        if resolve.commit_ts.is_zero() && self.caller.is_foreign() && self.client().is_some() {
+        if resolve.commit_ts.is_zero() && self.request.client != ClientKind::Own && self.client().is_some() {
             return Box::pin(self.roll_back_found(context, resolve.start_ts, keys)).await;
         }
         self.resolve_keys(context, resolve, keys).await
@@ -103,7 +103,7 @@ impl<E: Engine> Authorized<'_, E> {
         start_ts: Timestamp,
         keys: Vec<Key>,
     ) -> Result<BTreeMap<Ending, Vec<Key>>, ExecuteError> {
-        let view = self.view(context, keys.iter().map(Key::as_encoded)).await?;
+        let view = self.view_of_locks(context, &keys).await?;
         let writable = self.caller.writable_keys();
         let mut endings = BTreeMap::<Ending, Vec<Key>>::new();
         for key in keys {
@@ -177,9 +177,9 @@ impl<E: Engine> Authorized<'_, E> {
         keys: Vec<Key>,
     ) -> Result<Reply<()>, ExecuteError> {
         let ResolveRegion { start_ts, commit_ts } = resolve;
-        match self.guard_commit(context, &keys, (start_ts, commit_ts)).await? {
+        match self.check_commit(context, &keys, (start_ts, commit_ts)).await? {
             None => self.write(context, &ResolveLock { keys, start_ts, commit_ts }).await,
-            Some(CommitRefusal::InFuture(error)) => Ok(Err(error)),
+            Some(CommitRejection::InFuture(error)) => Ok(Err(error)),
             Some(_) => {
                 let key = self.checked(keys.first().map(Key::decode).transpose())?.unwrap_or_default().into();
                 Ok(Err(KeyError::RolledBack { start_ts, key }))
@@ -194,7 +194,7 @@ impl<E: Engine> Authorized<'_, E> {
         start_ts: Timestamp,
         resume_at: &[u8],
     ) -> Result<(Vec<Key>, Option<Key>), ExecuteError> {
-        let view = self.view(context, []).await?;
+        let view = self.view_of_locks(context, &[]).await?;
         let range = KeyRange::new(resume_at, &view.region.end_key);
         let find = FindTxnLocks { range, start_ts, limit: self.options.resolve_keys_max };
         let found = self.checked(find.execute(&view.view))?;

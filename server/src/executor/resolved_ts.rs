@@ -12,8 +12,8 @@
 //!   its lock (or what became of it) is within I, and a reader meets it; if not, its timestamp lies above `ts`;
 //! * one that chooses its commit timestamp itself was locked in memory before `max_ts` was raised, and is waited for,
 //!   or lies above `ts`;
-//! * one whose caller brings the commit timestamp is locked within I, or learns of `ts` (`read_bounds.rs`);
-//! * a later leader's lie above a timestamp that it draws once it leads (`max_ts_sync.rs`), which is after `ts` was
+//! * one whose caller brings the commit timestamp is locked within I, or learns of `ts` (`commit_order/later_commit.rs`);
+//! * a later leader's lie above a timestamp that it draws once it leads (`LeaderTs`), which is after `ts` was
 //!   drawn: a quorum was still in this leader's term then.
 //!
 //! So a resolved timestamp stays resolved, whoever leads and whatever is written. It is not stored; after a start, and
@@ -23,10 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_engine::failpoint::{self, READ_RESOLVED_BEFORE_APPLY, RESOLVE_BEFORE_IN_MEMORY_LOCKS};
+use nokv_engine::failpoint::{self, RESOLVE_BEFORE_IN_MEMORY_LOCKS};
 use nokv_engine::{Engine, KeyRange};
-use nokv_percolator::{ReadPoint, Timestamp};
-use nokv_raftstore::handle::RegionView;
+use nokv_percolator::Timestamp;
 use nokv_raftstore::resolved_ts::Standing;
 use nokv_raftstore::{RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
@@ -182,7 +181,7 @@ impl<E: Engine> Executor<E> {
     pub fn prune_resolved_ts(&self) {
         self.resolved.known.lock().retain(|region, _| self.raftstore.region(*region).is_some());
         self.resolved.followed.lock().retain(|_, at| at.elapsed() < FOLLOWED_FOR);
-        self.read_timestamps.retain(|region| self.raftstore.region(region).is_some());
+        self.commit_order.retain(|region| self.raftstore.region(region).is_some());
     }
 
     /// Somebody reads a region in the past that this store leads.
@@ -190,22 +189,6 @@ impl<E: Engine> Executor<E> {
         if context.stale_read {
             self.resolved.want(context.region_id);
         }
-    }
-
-    /// A view of this replica if `version` is at or below the resolved timestamp; `None` = the leader has to be asked.
-    pub(super) fn resolved_view(&self, context: &RequestContext, version: Timestamp) -> Option<RegionView<E::View>> {
-        if !context.stale_read || version.is_zero() {
-            return None;
-        }
-        let resolved = self.resolved_ts(context.region_id).filter(|resolved| version <= resolved.ts)?;
-        // What is wrong with the request, whoever asks the leader will say.
-        let index = if failpoint::is_on(READ_RESOLVED_BEFORE_APPLY) { 0 } else { resolved.index };
-        let view = self.raftstore.replica_view(context, index).ok().flatten()?;
-        let as_then = view.epoch().version == resolved.version;
-        if as_then {
-            self.raftstore.metrics().count_resolved_ts_read();
-        }
-        as_then.then_some(view)
     }
 
     /// Chooses a timestamp, and returns for every region that is wanted and led here what a replica would have to have
@@ -226,17 +209,11 @@ impl<E: Engine> Executor<E> {
         if wanted.is_empty() {
             return Vec::new();
         }
-        let Some(ts) = self.max_ts_sync.timestamp().await else { return Vec::new() };
-        self.in_memory_locks.raise(ts);
-        if !failpoint::is_on(RESOLVE_BEFORE_IN_MEMORY_LOCKS) {
-            let read = ReadPoint::snapshot(ts);
-            let Ok(blocked) = self.checked(self.in_memory_locks.before_scan(&read, KeyRange::ALL)) else {
-                return Vec::new();
-            };
-            if self.pass(blocked).await.is_err() {
-                // Whoever is in the way will be gone with the next turn, or have lost its region.
-                return Vec::new();
-            }
+        let Some(ts) = self.commit_order.allocate().await else { return Vec::new() };
+        let Ok(blocked) = self.checked(self.commit_order.begin_copy(ts)) else { return Vec::new() };
+        if !failpoint::is_on(RESOLVE_BEFORE_IN_MEMORY_LOCKS) && self.wait_for_locks(blocked).await.is_err() {
+            // By the next round, the blocking prewrite is applied or has lost its region.
+            return Vec::new();
         }
         let needs_mark = self.needs_marks_at(ts).await;
         let claim = |region| {
@@ -244,7 +221,7 @@ impl<E: Engine> Executor<E> {
                 return None;
             }
             let is_noted = !failpoint::is_on(IGNORE_RESOLVED_READS);
-            let ts = if is_noted { self.read_timestamps.note_copy(region, ts) } else { ts };
+            let ts = if is_noted { self.commit_order.record_copy(region, ts) } else { ts };
             let standing = self.raftstore.standing(region)?;
             let (index, version) = (standing.applied_index, standing.state.region.epoch().version);
             Some(Claim { standing, resolved: ResolvedTs { ts, index, version } })

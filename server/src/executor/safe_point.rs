@@ -8,12 +8,13 @@
 
 use futures_util::future::BoxFuture;
 use nokv_engine::failpoint::{self, READ_BELOW_SAFE_POINT};
-use nokv_engine::{Engine, KeyRange, ReadView};
-use nokv_percolator::{Error as MvccError, KeyError, ReadPoint, Reply, ScanLock, Timestamp};
+use nokv_engine::{Engine, ReadView};
+use nokv_percolator::{Error as MvccError, KeyError, Reply, ScanLock, Timestamp};
 use nokv_proto::kvrpcpb::IdleReplica;
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt as _, RequestContext};
 
+use super::admission::write_is_pending;
 use super::{ExecuteError, Executor};
 use crate::blocking;
 
@@ -78,11 +79,11 @@ impl<E: Engine> Executor<E> {
     /// [`Executor::scan_locks`], it counts as a read there.
     pub(crate) async fn idle_without_locks(&self, safe_point: Timestamp) -> Result<Vec<IdleReplica>, ExecuteError> {
         let max_ts = Timestamp(safe_point.0.saturating_sub(1));
-        if self.check_given_out(max_ts).await.is_err() {
+        if self.commit_order.wait_for_clock(max_ts).await.is_err() {
             return Ok(Vec::new());
         }
-        let read = ReadPoint::snapshot(max_ts);
-        self.pass(self.checked(self.in_memory_locks.before_scan(&read, KeyRange::ALL))?).await?;
+        let blocked = self.checked(self.commit_order.record_store_scan(max_ts))?;
+        self.wait_for_locks(blocked).await.map_err(|_| write_is_pending())?;
         let raftstore = self.raftstore.clone();
         self.list_replicas(move || {
             let (view, idle) = raftstore.idle_replicas();
@@ -119,7 +120,7 @@ impl<E: Engine> Executor<E> {
         list: impl FnOnce() -> Result<Vec<IdleReplica>, MvccError> + Send + 'static,
     ) -> Result<Vec<IdleReplica>, ExecuteError> {
         // An old copy of a disk may lack locks, and its regions may have other members by now.
-        if !self.disk_check.is_accepted().await? {
+        if !self.old_disk_check().is_accepted().await? {
             return Ok(Vec::new());
         }
         let listed = blocking::run(list).await;
@@ -130,15 +131,15 @@ impl<E: Engine> Executor<E> {
         if target <= self.safe_point() {
             return Ok(());
         }
-        if let Some(keeper) = &self.safe_point_keeper {
+        if let Some(keeper) = &self.cluster.safe_point_keeper {
             return keeper.agree(target).await;
         }
-        let is_past = if self.max_ts_sync.has_oracle() {
+        let is_past = if self.commit_order.has_oracle() {
             let unavailable = || SafePointRefusal::NotKnown("the timestamp server is not responding".to_owned());
-            target < self.max_ts_sync.timestamp().await.ok_or_else(unavailable)?
+            target < self.commit_order.allocate().await.ok_or_else(unavailable)?
         } else {
             // Where timestamps come from is the clients' affair: what was read here shows how far they have come.
-            target <= self.in_memory_locks.max_ts()
+            target <= self.commit_order.max_ts()
                 || target.physical_ms() <= clock_ms.saturating_add(AHEAD_OF_CLOCK_MS_MAX)
         };
         if is_past { Ok(()) } else { Err(SafePointRefusal::Ahead { asked: target }) }

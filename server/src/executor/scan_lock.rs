@@ -3,9 +3,8 @@
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
-use nokv_percolator::{KeyError, LockInfo, ReadPoint, ScanLock, Timestamp};
-use nokv_proto::metapb::Region;
-use nokv_raftstore::{RegionExt as _, RegionView, RequestContext};
+use nokv_percolator::{LockInfo, ScanLock, Timestamp};
+use nokv_raftstore::RequestContext;
 
 use super::read::clip;
 use super::{ExecuteError, Executor};
@@ -33,9 +32,9 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         locks: &RegionLocks,
     ) -> Result<Vec<LockInfo>, ExecuteError> {
-        let mut answer = self.answer();
+        let mut answer = self.response_memory();
         answer.room().await?;
-        let view = self.view_of_locks(context, locks).await?;
+        let view = self.view_to_scan_locks(context, locks.max_ts, (&locks.lower, &locks.upper)).await?;
         let (mut lower, upper) = clip(&locks.lower, &locks.upper, &view.region);
         let mut found: Vec<LockInfo> = Vec::new();
         while found.len() < locks.limit {
@@ -51,34 +50,5 @@ impl<E: Engine> Executor<E> {
         }
         answer.finish(found.last_mut().map(|lock| &mut lock.key));
         Ok(found)
-    }
-
-    /// A view as a read at `max_ts` has it: what chooses its own commit timestamp from now on chooses one above that,
-    /// and what has chosen one below is in the view.
-    async fn view_of_locks(
-        &self,
-        context: &RequestContext,
-        locks: &RegionLocks,
-    ) -> Result<RegionView<E::View>, ExecuteError> {
-        let first = (!locks.lower.is_empty()).then_some(locks.lower.as_ref());
-        // Restore marks are ignored, so that the safe point can rise during a restore.
-        let check = |region: &Region| first.map_or(Ok(()), |key| region.check_key(key));
-        let max_ts = match self.check_given_out(locks.max_ts).await {
-            // Nobody has begun later than that.
-            Err(KeyError::NotGivenOut { newest, .. }) => newest,
-            _ => locks.max_ts,
-        };
-        let read = ReadPoint::snapshot(max_ts);
-        loop {
-            let admitted = self.admit_if(context, check)?;
-            let (lower, upper) = clip(&locks.lower, &locks.upper, &admitted.region);
-            self.pass(self.checked(self.in_memory_locks.before_scan(&read, KeyRange::new(&lower, &upper)))?).await?;
-            let view = self.view(context, []).await?;
-            check(&view.region)?;
-            // A region that has grown meanwhile has keys that were not looked at: again.
-            if view.epoch().version == admitted.region.epoch().version {
-                return Ok(view);
-            }
-        }
     }
 }

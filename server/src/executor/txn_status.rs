@@ -10,7 +10,7 @@ use nokv_percolator::{
 };
 use nokv_raftstore::RequestContext;
 
-use super::{Authorized, ExecuteError};
+use super::{Authorized, ClientKind, ExecuteError, Rejection};
 
 impl<E: Engine> Authorized<'_, E> {
     /// Runs a status check.
@@ -21,17 +21,17 @@ impl<E: Engine> Authorized<'_, E> {
         &self,
         context: &RequestContext,
         command: &CheckTxnStatus,
-    ) -> Result<Reply<CheckTxnStatusReply>, ExecuteError> {
+    ) -> Result<Reply<CheckTxnStatusReply>, Rejection> {
         let seen = [command.caller_start_ts, command.current_ts].into_iter().filter(|ts| *ts != Timestamp::MAX).max();
         // A timestamp in the future is a way to force expiry. It is not refused, and raises nothing.
-        let _ = self.count_read([], seen.unwrap_or_default()).await;
+        let _ = self.commit_order.record_latched_read(std::iter::empty(), seen.unwrap_or_default()).await;
         // A reader of the newest version may pass a lock only if that commits after all that was acknowledged before.
         if command.caller_start_ts == Timestamp::MAX
-            && let Some(now) = self.max_ts_sync.timestamp().await
+            && let Some(now) = self.commit_order.allocate().await
         {
-            return Box::pin(self.write(context, &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
+            return Box::pin(self.run(context, &mut &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
         }
-        let reply = self.write(context, command).await?;
+        let reply = self.run(context, &mut &*command).await?;
         if let Ok(CheckTxnStatusReply { status: TxnStatus::Alive(lock), .. }) = &reply
             && self.decides_for_caller(lock, command.current_ts)
         {
@@ -64,7 +64,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 
     fn decides_for_caller(&self, lock: &LockInfo, now: Timestamp) -> bool {
-        self.serves_client_rust()
+        self.request.client == ClientKind::ClientRust
             && lock.use_async_commit
             && lock.key == lock.primary
             && lock.start_ts.ttl_over(lock.ttl_ms, now)

@@ -1,15 +1,17 @@
-//! Transactional writes for code that owns the executor itself, such as the simulator: no permissions apply.
-//! [`Authorized`] has a method of the same name for each of these, so a handler never calls them.
+//! Transactional commands for code that owns the executor, such as the simulator. No permissions apply.
+//! Handlers call the methods of [`Authorized`] instead, which these methods forward to.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_percolator::{Key, PessimisticLock, Prewrite, PrewriteReply, Reply, Timestamp};
+use nokv_percolator::{BatchGet, Found, Get, Key, Pair, PessimisticLock, Prewrite, PrewriteReply, Reply, Timestamp};
 use nokv_raftstore::RequestContext;
 
-use super::authorized::{Authorized, Caller, WritableKeys};
-use super::{ExecuteError, Executor, LockRequest, ResolveRegion, WriteCommand};
+use super::{
+    Authorized, Caller, ExecuteError, Executor, LockRequest, RegionScan, RequestInfo, ResolveRegion, WritableKeys,
+    WriteCommand,
+};
 
 /// The owner of the executor.
 struct Owner;
@@ -22,7 +24,35 @@ impl Caller for Owner {
 
 impl<E: Engine> Executor<E> {
     pub(super) fn unrestricted(&self) -> Authorized<'_, E> {
-        self.on_behalf_of(&Owner)
+        self.on_behalf_of(&Owner, RequestInfo::default())
+    }
+
+    /// Reads one key.
+    ///
+    /// # Errors
+    /// See [`ExecuteError`].
+    pub async fn get(&self, context: &RequestContext, command: &Get) -> Result<Reply<Option<Found>>, ExecuteError> {
+        Ok(self.unrestricted().read_key(context, command.clone(), Timestamp::ZERO).await?)
+    }
+
+    /// Reads several keys of one region.
+    ///
+    /// # Errors
+    /// See [`ExecuteError`].
+    pub async fn batch_get(
+        &self,
+        context: &RequestContext,
+        command: &BatchGet,
+    ) -> Result<Reply<Vec<Pair>>, ExecuteError> {
+        Ok(self.unrestricted().read_keys(context, command.clone()).await?)
+    }
+
+    /// Reads a range, clipped to the region.
+    ///
+    /// # Errors
+    /// See [`ExecuteError`].
+    pub async fn scan(&self, context: &RequestContext, scan: &RegionScan) -> Result<Reply<Vec<Pair>>, ExecuteError> {
+        Ok(self.unrestricted().read_range(context, scan.clone()).await?)
     }
 
     /// [`Authorized::write`] without permission checks.

@@ -1,153 +1,220 @@
-//! Commands that write: each brings its keys and its decision, and `sequence.rs` runs it.
-//! Also the two steps that raw writes and garbage collection share with that sequence: latching and replication.
+//! The write sequence of every transactional command: admit, latch, view, decide, propose, respond.
+//! Commands differ only in their [`Plan`]. This file defines the order of the steps, and what is held between them.
 
 use std::pin::pin;
+use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
+use nokv_engine::failpoint::{self, ANSWER_BEFORE_PENDING_WRITES, RELEASE_LATCHES_EARLY};
 use nokv_engine::{Engine, ReadView};
-use nokv_percolator::{
-    BatchRollback, CheckSecondaryLocks, CheckTxnStatus, CheckTxnStatusReply, Cleanup, CloseSharedLocks, Commit,
-    ConflictReason, Key, KeyError, KeyGuard, KnownRecords, LatchGuard, LockInfo, MutationOp, Outcome, PessimisticLock,
-    PessimisticRollback, Prewrite, PrewriteReply, Reply, ResolveLock, SecondaryLocks, Timestamp, TxnHeartBeat,
-    TxnStatus,
-};
-use nokv_raftstore::{Pipelined, Proposal, RegionError, RequestContext};
+use nokv_percolator::{Holders, InMemoryLockGuard, Key, LatchGuard, Outcome, Timestamp};
+use nokv_raftstore::{Leadership, RegionError, RequestContext};
 
-use super::budget::Charge;
-use super::max_ts_sync::Leadership;
-use super::restored_keys::RestoredKeys;
-use super::safe_point::check_at_least;
-use super::sequence::{Basis, Decision, LeaderView, Steps, encoded};
-use super::{Authorized, ExecuteError, Executor, TxnProgress};
+use super::admission::{Access, AdmittedCommand, Permit, RestoredKeys};
+use super::commit_order::{LeaderTs, OracleRequest};
+use super::pending_view::PendingView;
+use super::pending_writes::Predecessors;
+use super::range_latches::Pass;
+use super::{Authorized, ExecuteError, Executor, Rejection, WritableKeys, WriteCommand};
 use crate::slow_log::stages;
+use crate::statistics::KeyKind;
 
-/// A command that reads keys and may write them.
-pub trait WriteCommand: Send + Sync {
-    /// The reply to the client.
-    type Reply: Send;
+/// How often a command releases its latches to call the oracle. Other writes of a hot key may use up each response.
+const ORACLE_CALLS_MAX: u32 = 8;
 
-    /// The keys that it reads and writes, all of one region.
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send;
+/// How a command is decided. Its methods run under the command's latches, and cannot wait.
+pub(super) trait Plan: Send {
+    type Command: WriteCommand;
 
-    /// About the memory that it takes, in bytes.
-    fn bytes(&self) -> usize {
-        self.keys().map(|key| key.as_encoded().len()).sum()
-    }
+    fn command(&self) -> &Self::Command;
 
-    /// Whether it brings new values, for which there must be room on the disks.
-    fn adds_data(&self) -> bool {
-        false
-    }
-
-    /// True if its reply can describe the data although it changes nothing. A fenced cluster refuses it then too.
-    fn reads(&self) -> bool {
-        false
-    }
-
-    /// The start timestamp of its transaction, if it takes new locks. A switchover refuses such commands first.
-    fn locks_for(&self) -> Option<Timestamp> {
+    /// Prepares the decision, and returns what it still needs from the oracle. The sequence then releases the latches,
+    /// calls the oracle, and starts again. If the oracle fails, the command is decided without the response.
+    fn prepare<E: Engine>(&mut self, _executor: &Executor<E>, _leadership: Leadership) -> Option<OracleRequest> {
         None
     }
 
-    /// The keys that it sets or deletes, which count as written for hot keys and for the limit on writes per key.
-    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
-        std::iter::empty()
-    }
-
-    /// What it does to its transaction, for statistics. `reply` was decided on `view`.
-    fn progress<V: ReadView>(&self, _view: &V, _reply: &Self::Reply) -> TxnProgress {
-        TxnProgress::default()
-    }
-
-    /// The commit timestamp, if `reply` tells a transaction that it has committed.
-    #[doc(hidden)]
-    fn reported_commit(&self, _reply: &Self::Reply) -> Option<Timestamp> {
-        None
-    }
-
-    /// The reply that reports `lock` as being in the way, if it belongs to the command's own transaction.
-    fn refuse_own(&self, _lock: LockInfo) -> Option<Self::Reply> {
-        None
-    }
-
-    /// The reply that reports a conflict with a restore, if there is one.
-    #[doc(hidden)]
-    fn refuse_restored(&self, _restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
-        Ok(None)
-    }
-
-    /// Decides. Below `safe_point`, what the decision rests on may be gone; it was looked up after the view was taken.
-    /// `known` is what need not be looked up in the view.
-    ///
-    /// # Errors
-    /// See [`nokv_percolator::Error`].
-    fn decide<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        safe_point: Timestamp,
-    ) -> nokv_percolator::Result<Outcome<Self::Reply>>;
+    /// Decides the command. Nothing is written yet.
+    fn decide<E: Engine>(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self>, Rejection>;
 }
 
-/// The steps of a command that does not choose a commit timestamp.
-pub(super) struct Plain<'a, C> {
-    pub(super) command: &'a C,
-    /// The view's leadership, if no timestamp was allocated for it yet: one is allocated during replication.
-    pub(super) undrawn: Option<Leadership>,
+type ReplyOf<P> = <<P as Plan>::Command as WriteCommand>::Reply;
+
+/// The data on which a command is decided.
+pub(super) struct Basis<E: Engine> {
+    pub(super) view: PendingView<E::View>,
+    pub(super) leadership: Leadership,
+    pub(super) leader_ts: Option<LeaderTs>,
+    permit: Permit,
+    restored: Option<Box<RestoredKeys>>,
 }
 
-impl<'a, C> Plain<'a, C> {
-    pub(super) fn new(command: &'a C) -> Self {
-        Self { command, undrawn: None }
+/// The result of [`Plan::decide`].
+pub(super) struct Decision<P: Plan + ?Sized> {
+    pub(super) outcome: Outcome<ReplyOf<P>>,
+    /// The command's in-memory locks, and the copied timestamp in its locks. Both are held until the batch is applied.
+    pub(super) held: (Option<InMemoryLockGuard>, Option<Arc<Timestamp>>),
+    /// The commit timestamp that the store has chosen, or zero. The response waits until the oracle has passed it.
+    pub(super) chosen_ts: Timestamp,
+}
+
+impl<P: Plan> Decision<P> {
+    pub(super) fn of(outcome: Outcome<ReplyOf<P>>) -> Self {
+        Self { outcome, held: (None, None), chosen_ts: Timestamp::ZERO }
     }
 }
 
-impl<E: Engine, C: WriteCommand> Steps<E> for Plain<'_, C> {
-    type Reply = C::Reply;
+/// The plan of a command that needs only its view.
+impl<C: WriteCommand> Plan for &C {
     type Command = C;
 
     fn command(&self) -> &C {
-        self.command
+        self
     }
 
-    async fn view(&mut self, executor: &Executor<E>, context: &RequestContext) -> Result<LeaderView<E>, ExecuteError> {
-        let view = executor.view(context, encoded(self.command)).await?;
-        let drawn = executor.max_ts_sync.drawn(Leadership::of(&view));
-        Ok((view, drawn))
-    }
-
-    fn decide(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<C::Reply>, ExecuteError> {
-        self.undrawn = basis.drawn.is_none().then_some(basis.leadership);
-        let decided = self.command.decide(&basis.view, executor.known_records(basis.drawn), executor.safe_point());
-        executor.checked(decided).map(Decision::from)
-    }
-
-    async fn replicate(
-        &self,
-        executor: &Executor<E>,
-        applied: impl Future<Output = Result<(), RegionError>> + Send,
-    ) -> Result<(), RegionError> {
-        match self.undrawn {
-            Some(leadership) => executor.max_ts_sync.draw_during(leadership, executor, applied).boxed().await,
-            None => applied.await,
-        }
+    fn decide<E: Engine>(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self>, Rejection> {
+        let known = executor.commit_order.known_records(basis.leader_ts);
+        Ok(Decision::of(executor.checked(C::decide(self, &basis.view, known, executor.safe_point()))?))
     }
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Runs a command. Its effects, if any, are replicated and applied when this resolves.
+    /// Runs a command. Its effects, if any, are replicated and applied when the future resolves.
     ///
-    /// Dropping the future gives the answer up, not the command: once proposed, it goes on.
+    /// Dropping the future does not cancel a command that has been proposed.
     ///
     /// # Errors
-    /// See [`ExecuteError`]; [`RegionError::StaleCommand`] = it may or may not take effect, every other = it does not.
+    /// See [`ExecuteError`]. After [`RegionError::StaleCommand`] the outcome is unknown; after any other error, the
+    /// command has no effect.
     pub async fn write<C: WriteCommand>(
         &self,
         context: &RequestContext,
         command: &C,
     ) -> Result<C::Reply, ExecuteError> {
-        self.run_write(context, &mut Plain::new(command)).await
+        Ok(self.run(context, &mut &*command).await?)
+    }
+
+    /// The write sequence.
+    pub(super) async fn run<P: Plan>(&self, context: &RequestContext, plan: &mut P) -> Result<ReplyOf<P>, Rejection> {
+        let AdmittedCommand { charge, lost_keys } = self.admit_command(context, plan.command()).await?;
+        let (latches, pass, basis) = self.latch_and_view(context, plan, lost_keys).await?;
+        let Decision { outcome: Outcome { batch, reply }, held, chosen_ts } = self.decide(context, plan, &basis)?;
+        let (command, progress) = (plan.command(), plan.command().progress(&basis.view, &reply));
+        let Basis { view: PendingView { applied: view, pending }, leadership, leader_ts, permit, .. } = basis;
+        // A view keeps old data on disk, so it must not be held during replication.
+        drop(view);
+        let handover = self.lock_waits.wake_waiters(encoded(command), &batch);
+        if batch.is_empty() {
+            drop((held, latches, pass, handover));
+            self.confirm_reply(context, command, &pending).await?;
+            self.activity.unchanged(progress);
+            drop(charge);
+            self.commit_order.wait_until_passed(chosen_ts).await?;
+        } else {
+            let keys = command.keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
+            let place = self.pending_writes.enter(keys, &batch, leadership, &pending).holding(pass);
+            // A write that is too large to be read as a pending write keeps its latches until it is applied.
+            let (kept, released) = if place.keeps_latches() { (Some(latches), None) } else { (None, Some(latches)) };
+            let applied = self.propose(&permit, batch, Box::new((held, kept, charge)), Some(Box::new(place)));
+            // The latches are released after the proposal, so that a key's proposals are in the order of the decisions.
+            drop((released, pending));
+            handover.wait().await;
+            let unsynced = leader_ts.is_none().then_some(leadership);
+            self.commit_order.await_applied((&self.raftstore, unsynced), chosen_ts, applied).await?;
+            self.activity.applied(progress);
+        }
+        self.hold_response(context.region_id, command.reported_commit(&reply)).await?;
+        Ok(reply)
+    }
+
+    /// Takes the latches of a command, and the view on which the command is decided.
+    async fn latch_and_view<P: Plan>(
+        &self,
+        context: &RequestContext,
+        plan: &mut P,
+        lost_keys: Option<Box<RestoredKeys>>,
+    ) -> Result<(LatchGuard, Pass, Basis<E>), Rejection> {
+        let (locks_for, mut oracle_calls) = (plan.command().locks_for(), ORACLE_CALLS_MAX);
+        loop {
+            let command = plan.command();
+            let pass = self.pass_ranges(context.region_id, |it| encoded(command).any(|key| it.contains(key))).await?;
+            let latches = self.latch(encoded(command)).await?;
+            let (pending, view, permit) = loop {
+                let pending = self.pending_writes.of(encoded(command));
+                let (view, permit) = self.view(context, encoded(command), Access::Command { locks_for }).await?;
+                if pending.continue_under(Leadership::of(&view)) {
+                    break (pending, view, permit);
+                }
+                drop(view);
+                // The latches keep new pending writes out, so the next iteration finds none.
+                self.wait_for_keys(pending.outcome().boxed()).await?;
+            };
+            let leadership = Leadership::of(&view);
+            if let Some(request) = plan.prepare(self, leadership).filter(|_| oracle_calls > 0) {
+                drop((view, pending, latches, pass));
+                let may_repeat = Box::pin(self.commit_order.fetch(&self.raftstore, leadership, request)).await;
+                oracle_calls = if may_repeat { oracle_calls - 1 } else { 0 };
+                continue;
+            }
+            view.load().write(|| encoded(plan.command()));
+            let leader_ts = self.commit_order.leader_ts(leadership);
+            let restored = lost_keys.or(self.restored_keys(&view, leader_ts, locks_for)?);
+            let view = PendingView { applied: view.view, pending };
+            return Ok((latches, pass, Basis { view, leadership, leader_ts, permit, restored }));
+        }
+    }
+
+    /// Decides a command, and applies the checks that depend on the decision. Only new effects are checked, so a retry
+    /// always learns the result of its first attempt.
+    fn decide<P: Plan>(
+        &self,
+        context: &RequestContext,
+        plan: &mut P,
+        basis: &Basis<E>,
+    ) -> Result<Decision<P>, Rejection> {
+        let decided =
+            match self.checked(reject_foreign_lock(self.caller.writable_keys(), &basis.view, plan.command()))? {
+                Some(reply) => Ok(Decision::of(Outcome::unchanged(reply))),
+                None => plan.decide(self, basis),
+            };
+        let command = plan.command();
+        let changed_keys = || command.changed_keys().map(Key::as_encoded);
+        self.note_writes(context, KeyKind::Transactional, changed_keys());
+        let decision = match decided {
+            Err(Rejection::Other(error)) => self.report_missing_value(context.region_id, Err(error))?,
+            decided => decided?,
+        };
+        if decision.outcome.batch.is_empty() {
+            return Ok(decision);
+        }
+        if let Some(restored) = &basis.restored
+            && let Some(conflict) = self.checked(command.refuse_restored(restored))?
+        {
+            return Ok(Decision::of(Outcome::unchanged(conflict)));
+        }
+        if command.locks_for().is_some() {
+            basis.permit.check(Access::Write)?;
+        }
+        self.limit_writes(KeyKind::Transactional, changed_keys())?;
+        Ok(decision)
+    }
+
+    /// Confirms the reply of a command without effects: the pending writes that the command has read must be applied.
+    async fn confirm_reply(
+        &self,
+        context: &RequestContext,
+        command: &impl WriteCommand,
+        pending: &Predecessors,
+    ) -> Result<(), Rejection> {
+        let is_confirmed = pending.is_empty()
+            || failpoint::is_on(ANSWER_BEFORE_PENDING_WRITES)
+            || self.wait_for_keys(pending.outcome().boxed()).await?;
+        if !is_confirmed {
+            // If the cause is a new leader or a split, the routing error tells the client more.
+            self.admit(context, [])?;
+            return Err(RegionError::earlier_write_failed().into());
+        }
+        if command.reads() { self.check_reply(context).await } else { Ok(()) }
     }
 }
 
@@ -156,7 +223,7 @@ impl<E: Engine> Executor<E> {
         self.wait_for_keys(self.latches.acquire(keys)).await
     }
 
-    /// Waits for `others`, which are commands on the same keys.
+    /// Waits for `others`, which are commands on the same keys, up to the latch timeout.
     pub(super) async fn wait_for_keys<F: Future>(&self, others: F) -> Result<F::Output, RegionError> {
         let in_time = pin!(tokio::time::timeout(self.options.latch_wait_max, others));
         stages::latch(in_time).await.map_err(|_| RegionError::ServerIsBusy {
@@ -164,217 +231,32 @@ impl<E: Engine> Executor<E> {
             backoff_ms: 100,
         })
     }
-
-    /// Proposes, and waits until the write is applied or its outcome is out of this store's hands.
-    pub(super) async fn replicate(&self, proposal: Proposal) -> Result<(), RegionError> {
-        self.propose(proposal, None).await
-    }
-
-    /// As [`Executor::replicate`], but the proposal is made before this returns.
-    pub(super) fn propose(
-        &self,
-        proposal: Proposal,
-        pipelined: Option<Box<dyn Pipelined>>,
-    ) -> impl Future<Output = Result<(), RegionError>> + Send {
-        self.newest_records.note(&proposal.batch);
-        let applied = self.raftstore.propose_timed(proposal, pipelined);
-        async move {
-            let applied = stages::quorum(pin!(tokio::time::timeout(self.options.write_wait_max, applied))).await;
-            applied.unwrap_or(Err(RegionError::StaleCommand)).map(stages::written)
-        }
-    }
-
-    pub(super) fn charge(&self, bytes: usize) -> Result<Charge, RegionError> {
-        self.budget.charge(bytes)
-    }
 }
 
-impl WriteCommand for Prewrite {
-    type Reply = PrewriteReply;
-
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
-        Prewrite::keys(self)
-    }
-
-    fn bytes(&self) -> usize {
-        let mutation = |m: &nokv_percolator::Mutation| {
-            m.key.as_encoded().len() + self.primary.len() + m.op.value().map_or(0, bytes::Bytes::len)
-        };
-        self.mutations.iter().map(mutation).sum()
-    }
-
-    fn locks_for(&self) -> Option<Timestamp> {
-        Some(self.start_ts)
-    }
-
-    fn adds_data(&self) -> bool {
-        self.mutations.iter().any(|mutation| mutation.op.value().is_some())
-    }
-
-    fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
-        let changes = self.mutations.iter().filter(|m| m.op.value().is_some() || m.op == MutationOp::Delete);
-        changes.map(|mutation| &mutation.key)
-    }
-
-    fn progress<V: ReadView>(&self, _: &V, reply: &PrewriteReply) -> TxnProgress {
-        TxnProgress::of_prewrite(self, reply)
-    }
-
-    fn reported_commit(&self, reply: &PrewriteReply) -> Option<Timestamp> {
-        Some(reply.min_commit_ts.max(reply.commit_ts)).filter(|commit_ts| !commit_ts.is_zero())
-    }
-
-    fn refuse_restored(&self, restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
-        let keys = self.mutations.iter().map(|mutation| match mutation.guard {
-            KeyGuard::Prewrite => (&mutation.key, self.start_ts),
-            KeyGuard::PessimisticLock => (&mutation.key, self.start_ts.max(self.for_update_ts)),
-            KeyGuard::OtherKey => (&mutation.key, Timestamp::MAX),
-        });
-        let conflict = restored.conflict(keys, &self.primary, ConflictReason::Optimistic)?;
-        Ok(conflict.map(|error| PrewriteReply { errors: vec![error], ..PrewriteReply::default() }))
-    }
-
-    fn refuse_own(&self, lock: LockInfo) -> Option<PrewriteReply> {
-        let is_own = lock.start_ts == self.start_ts;
-        is_own.then(|| PrewriteReply { errors: vec![KeyError::Locked(lock)], ..PrewriteReply::default() })
-    }
-
-    fn decide<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        safe_point: Timestamp,
-    ) -> nokv_percolator::Result<Outcome<PrewriteReply>> {
-        refusal_below(self, view, safe_point)?.map_or_else(|| self.execute_knowing(view, known), Ok)
-    }
-}
-
-/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other.
-pub(super) fn refusal_below<V: ReadView>(
-    command: &Prewrite,
-    view: &V,
-    safe_point: Timestamp,
-) -> nokv_percolator::Result<Option<Outcome<PrewriteReply>>> {
-    if check_at_least(command.start_ts, safe_point).is_ok() {
+/// The reply to a command that would change a lock which names a key that the caller may not write. The service treats
+/// that reply like any other conflicting lock, and hides the lock. The latches keep a later prewrite out.
+pub(super) fn reject_foreign_lock<C: WriteCommand>(
+    writable: WritableKeys,
+    view: &impl ReadView,
+    command: &C,
+) -> nokv_percolator::Result<Option<C::Reply>> {
+    if matches!(writable, WritableKeys::All) {
         return Ok(None);
     }
-    Ok(Some(Outcome::unchanged(command.refuse_below(view, safe_point)?)))
-}
-
-impl WriteCommand for CheckTxnStatus {
-    type Reply = Reply<CheckTxnStatusReply>;
-
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
-        std::iter::once(&self.primary)
-    }
-
-    /// A client that asks about its own transaction has lost the response to its commit.
-    fn reported_commit(&self, reply: &Self::Reply) -> Option<Timestamp> {
-        match reply.as_ref().ok()?.status {
-            TxnStatus::Committed(commit_ts) if self.caller_start_ts == self.lock_ts => Some(commit_ts),
-            _ => None,
-        }
-    }
-
-    fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
-        (lock.start_ts == self.lock_ts).then(|| locked(lock))
-    }
-
-    /// Whoever has met a lock may conclude from nothing at the primary that the transaction will not be committed: as
-    /// long as a lock of it stands, its commit is not collected. The transaction itself, which asks at its own start,
-    /// may not, once that is below the safe point.
-    fn decide<V: ReadView>(
-        &self,
-        view: &V,
-        _: KnownRecords<'_>,
-        safe_point: Timestamp,
-    ) -> nokv_percolator::Result<Outcome<Self::Reply>> {
-        if self.caller_start_ts != self.lock_ts || check_at_least(self.lock_ts, safe_point).is_ok() {
-            return self.execute(view);
-        }
-        self.execute_below(view)
-    }
-}
-
-impl WriteCommand for Commit {
-    type Reply = Reply<()>;
-
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
-        self.keys.iter()
-    }
-
-    fn progress<V: ReadView>(&self, view: &V, _: &Reply<()>) -> TxnProgress {
-        TxnProgress::of_commit(self, view)
-    }
-
-    fn reported_commit(&self, reply: &Reply<()>) -> Option<Timestamp> {
-        reply.is_ok().then_some(self.commit_ts)
-    }
-
-    fn refuse_own(&self, lock: LockInfo) -> Option<Reply<()>> {
-        (lock.start_ts == self.start_ts).then(|| locked(lock))
-    }
-
-    fn decide<V: ReadView>(
-        &self,
-        view: &V,
-        known: KnownRecords<'_>,
-        _: Timestamp,
-    ) -> nokv_percolator::Result<Outcome<Reply<()>>> {
-        self.execute_knowing(view, known)
-    }
-}
-
-impl WriteCommand for CloseSharedLocks {
-    type Reply = ();
-
-    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
-        std::iter::once(&self.key)
-    }
-
-    fn decide<V: ReadView>(&self, view: &V, _: KnownRecords<'_>, _: Timestamp) -> nokv_percolator::Result<Outcome<()>> {
-        self.execute(view)
-    }
-}
-
-fn locked<T>(lock: LockInfo) -> Reply<T> {
-    Err(KeyError::Locked(lock))
-}
-
-macro_rules! write_command {
-    ($command:ty, $reply:ty, $self:ident => $keys:expr, |$view:ident, $known:pat_param| $decision:expr) => {
-        write_command!($command, $reply, $self => $keys, |$view, $known| $decision, locked);
-    };
-    ($command:ty, $reply:ty, $self:ident => $keys:expr, |$view:ident, $known:pat_param| $decision:expr, $held:expr) => {
-        impl WriteCommand for $command {
-            type Reply = $reply;
-
-            fn keys(&$self) -> impl Iterator<Item = &Key> + Send {
-                $keys
-            }
-
-            fn refuse_own(&$self, lock: LockInfo) -> Option<$reply> {
-                (lock.start_ts == $self.start_ts).then(|| $held(lock))
-            }
-
-            fn decide<V: ReadView>(
-                &$self,
-                $view: &V,
-                $known: KnownRecords<'_>,
-                _: Timestamp,
-            ) -> nokv_percolator::Result<Outcome<$reply>> {
-                $decision
+    for key in command.keys() {
+        for lock in Holders::load(view, key)?.locks() {
+            let lock = lock.info(key)?;
+            if !writable.may_change(&lock)
+                && let Some(reply) = command.refuse_own(lock)
+            {
+                return Ok(Some(reply));
             }
         }
-    };
+    }
+    Ok(None)
 }
 
-write_command!(ResolveLock, Reply<()>, self => self.keys.iter(), |view, known| self.execute_knowing(view, known));
-write_command!(PessimisticLock, Reply<Vec<Option<Bytes>>>, self => self.keys.iter().map(|(key, _)| key),
-    |view, _| self.execute(view));
-write_command!(PessimisticRollback, Reply<()>, self => self.keys.iter(), |view, _| self.execute(view));
-write_command!(BatchRollback, Reply<()>, self => self.keys.iter(), |view, _| self.execute(view));
-write_command!(CheckSecondaryLocks, SecondaryLocks, self => self.keys.iter(), |view, _| self.execute(view),
-    |lock| SecondaryLocks::AllLocked(vec![lock]));
-write_command!(TxnHeartBeat, Reply<u64>, self => std::iter::once(&self.primary), |view, _| self.execute(view));
-write_command!(Cleanup, Reply<()>, self => std::iter::once(&self.key), |view, _| self.execute(view));
+/// The encoded keys of a command.
+pub(super) fn encoded(command: &impl WriteCommand) -> impl Iterator<Item = &[u8]> + Send {
+    command.keys().map(Key::as_encoded)
+}

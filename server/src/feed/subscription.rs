@@ -147,7 +147,7 @@ impl<E: Engine> Subscription<E> {
         progress.awaited = progress.awaited.or_else(|| self.pair());
         // After both were taken: a peer that has led all the time has applied no snapshot in between.
         self.executor.raftstore().enter(&self.context)?;
-        self.executor.disk_check.admit()?;
+        self.executor.old_disk_check().admit()?;
         if let Some(observed) = observed.filter(|observed| observed.index > progress.index) {
             self.apply(observed, progress, outbox).await?;
         }
@@ -197,7 +197,7 @@ impl<E: Engine> Subscription<E> {
     async fn start(&self, outbox: &mut Outbox) -> Result<(Observer, Progress), End> {
         let (raftstore, from) = (self.executor.raftstore(), outbox.resolved());
         raftstore.enter(&self.context)?;
-        self.executor.disk_check.is_accepted().await?;
+        self.executor.old_disk_check().is_accepted().await?;
         check_not_standby(&raftstore.standby_mark(self.context.region_id))?;
         let pair = self.first_pair(outbox).await?;
         let observe = || raftstore.observe(self.context.region_id, self.lag_bytes_max);

@@ -111,7 +111,7 @@ impl<E: Engine> Assembly<E> {
         let me = StoreSelf { store, handshake: handshake.clone(), workdir: disk.workdir.clone(), addresses };
         let reporter = Reporter::new(me, self.admin.clone(), book, link.clone(), log.clone());
         let reporter = reporter.beside(placement.clone()).with_stall_watch(stall).on(machine);
-        let reporter = reporter.concluding(executor.disk_check.clone());
+        let reporter = reporter.concluding(executor.old_disk_check().clone());
         let (notice, raftstore) = (Some(reporter.shutdown_notice()), executor.raftstore().clone());
         tasks.extend([
             task("fence", Until::Shutdown, announce_fence(handshake.clone(), link.clone())),

@@ -19,7 +19,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::reporter::{StoreSelf, TIMEOUT, late};
-use crate::executor::disk_check::{DiskCheck, Hold};
+use crate::executor::{DiskCheck, Hold};
 use crate::placement::{
     DIRECTORY_HEADER, MARK_HEADERS, OLD_DISK_HEADER, OLD_PLACEMENT_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in,
 };

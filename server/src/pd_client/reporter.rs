@@ -46,7 +46,7 @@ use super::strays::check_strays;
 use super::version::VersionWriter;
 use crate::admin::{AdminError, PartEnded, RegionAdmin, StoreHandshake};
 use crate::disk_space::disk_space;
-use crate::executor::disk_check::DiskCheck;
+use crate::executor::DiskCheck;
 use crate::placement::{DIRECTORY_HEADER, PLACEMENT_REGION, Placement, SCORE_STALLED};
 use crate::stall_watch::StallWatch;
 

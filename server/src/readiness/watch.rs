@@ -96,7 +96,7 @@ impl<E: Engine> Watcher<E> {
         loop {
             let evidence = self.gather(&mut judge).await;
             let verdict = judge.judge(&evidence, began.elapsed()).map_err(|why| why.to_string());
-            let old_disk = self.executor.disk_check.admit().err().map(|error| error.to_string());
+            let old_disk = self.executor.old_disk_check().admit().err().map(|error| error.to_string());
             let second_cluster = self.handshake.second_cluster().map(|problem| problem.text());
             self.publish(second_cluster.or(old_disk).map_or(verdict, Err));
             let times = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

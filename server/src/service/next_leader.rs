@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::RequestScope;
 use super::handlers::answer::Answer;
-use crate::executor::Caller as _;
+use crate::executor::ClientKind;
 
 /// Half of the Java client's timeout. A leader transfer takes about three round trips.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ pub(super) fn with_next_leader<'a, E: Engine, A: Answer>(
 ) -> impl Future<Output = Result<A, Status>> {
     served.then(move |mut result| {
         let refusal = result.as_mut().ok().and_then(A::not_leader);
-        let Some(refusal) = refusal.filter(|it| it.leader.is_none() && scope.is_foreign()) else {
+        let Some(refusal) = refusal.filter(|it| it.leader.is_none() && scope.client() != ClientKind::Own) else {
             return Either::Left(ready(result));
         };
         Either::Right(next_leader(raftstore, RegionId(refusal.region_id)).boxed().map(move |leader| {

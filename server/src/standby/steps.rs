@@ -222,8 +222,9 @@ impl<E: Engine> Run<'_, E> {
         }
         let (range, read) = (KeyRange::new(&part.lower, &end), ReadPoint::snapshot(version));
         let scan = Scan { range, read, limit: self.limit, bytes_max: STEP_BYTES, key_only: false, reverse: false };
-        let reply =
-            self.executor.noted(context.region_id, self.executor.checked(scan.execute(&Uncached(view.view))))?;
+        let reply = self
+            .executor
+            .report_missing_value(context.region_id, self.executor.checked(scan.execute(&Uncached(view.view))))?;
         let last = reply.pairs.last().filter(|_| reply.pairs.len() == self.limit);
         let next = last.map(|last| Key::encode(&[&last.key[..], &[0]].concat()));
         let resume_at = reply.resume_at.or(next).filter(|key| range.contains(key.as_encoded())).or(behind);

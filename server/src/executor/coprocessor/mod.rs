@@ -20,12 +20,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_coprocessor::{Failure, KeyRange, Request};
 use nokv_engine::{Engine, ReadView, failpoint};
-use nokv_percolator::{Isolation, Key, KeyError, ReadPoint, Reply};
+use nokv_percolator::{Isolation, Key, KeyError, ReadPoint, Reply, Timestamp};
 use nokv_proto::metapb::Region;
 use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 
 use self::source::{Stop, ViewSource, Work};
-use super::{ExecuteError, Executor, ReadPurpose, RegionScan};
+use super::{ExecuteError, Executor, RegionScan};
 use crate::read_pool::{Admission, Turn};
 use crate::response_memory::{Growing, TooLarge};
 
@@ -83,11 +83,11 @@ impl<E: Engine> Executor<E> {
     pub async fn coprocess(&self, context: &RequestContext, request: Coprocess) -> Result<Computed, ExecuteError> {
         let timeout = request.timeout;
         let computed = tokio::time::timeout(timeout, self.compute(context, request)).await;
-        self.noted(context.region_id, computed.unwrap_or(Ok(Err(CoprocessError::Deadline(timeout)))))
+        self.report_missing_value(context.region_id, computed.unwrap_or(Ok(Err(CoprocessError::Deadline(timeout)))))
     }
 
     async fn compute(&self, context: &RequestContext, mut request: Coprocess) -> Result<Computed, ExecuteError> {
-        let mut answer = self.answer().of_scan();
+        let mut answer = self.response_memory().of_scan();
         answer.room().await?;
         let view = match self.view_to_coprocess(context, &mut request).await? {
             Ok(view) => view,
@@ -126,30 +126,25 @@ impl<E: Engine> Executor<E> {
         context: &RequestContext,
         request: &mut Coprocess,
     ) -> Result<Reply<RegionView<E::View>>, ExecuteError> {
-        match self.before_read(context, &request.read).await? {
-            Ok(Some(read)) => request.read = *read,
-            Ok(None) => {}
-            Err(error) => return Ok(Err(error)),
-        }
-        let version = request.read.version;
         let (lower, upper) = span(&request.ranges);
         let mut scan = RegionScan { lower, upper, read: request.read.clone(), ..RegionScan::default() };
+        let is_planted = failpoint::is_on(failpoints::KEEP_MAX_TS) || failpoint::is_on(failpoints::IGNORE_SAFE_POINT);
         if failpoint::is_on(failpoints::KEEP_MAX_TS) {
-            scan.read.version = nokv_percolator::Timestamp(1);
+            scan.read.version = Timestamp(1);
         }
-        let view = if failpoint::is_on(failpoints::CLIP_TO_ANY_EPOCH) {
-            self.view_of_scan(&RequestContext { epoch: None, ..context.clone() }, &scan).await?
-        } else {
-            let view = self.view_of_scan(context, &scan).await?;
+        if is_planted {
+            scan.read.version = scan.read.version.max(self.safe_point());
+        }
+        let ignores_epoch = failpoint::is_on(failpoints::CLIP_TO_ANY_EPOCH);
+        let context = RequestContext { epoch: context.epoch.filter(|_| !ignores_epoch), ..context.clone() };
+        let view = scan.view(&self.unrestricted(), &context).await?;
+        if let (Ok(view), false) = (&view, ignores_epoch) {
             check_within(&view.region, &request.ranges)?;
-            view
-        };
-        self.check_unfenced(context, ReadPurpose::Use).await?;
-        if failpoint::is_on(failpoints::IGNORE_SAFE_POINT) {
-            return Ok(Ok(view));
         }
-        let scanned = nokv_engine::KeyRange::new(&scan.lower, &scan.upper);
-        Ok(self.check_scan(&view, version, scanned)?.map(|()| view))
+        if !is_planted {
+            request.read = scan.read;
+        }
+        Ok(view)
     }
 }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use nokv_engine::{Cursor as _, Engine, KeyRange, ReadView, WriteBatch};
 use nokv_percolator::Error as MvccError;
-use nokv_raftstore::{Proposal, RegionError, RegionExt as _, RegionView, RequestContext};
+use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 use nokv_transport::RegionId;
 
+use crate::executor::admission::{Access, Permit};
 use crate::executor::raw_space::{RawSpace, RawValue};
-use crate::executor::standby::pass_mark;
 use crate::executor::{ExecuteError, Executor};
 
 /// How long writers may be under way before a removal gives way, and is tried another time.
@@ -74,7 +74,7 @@ impl<E: Engine> Executor<E> {
     pub async fn remove_ended(&self, turn: &mut RawEndedTurn) -> Result<RawEndedResult, ExecuteError> {
         let context = RequestContext { region_id: turn.region, ..RequestContext::default() };
         let Found { ended, resume_at, mut result } = {
-            let view = self.view_of_version(&context, turn.version).await?;
+            let (view, _) = self.view_of_version(&context, turn.version).await?;
             self.checked(look(&view.view, &view.region.range(), turn))?
         };
         if !ended.is_empty() {
@@ -89,10 +89,10 @@ impl<E: Engine> Executor<E> {
         &self,
         context: &RequestContext,
         version: u64,
-    ) -> Result<RegionView<E::View>, ExecuteError> {
-        let view = self.view(context, []).await?;
+    ) -> Result<(RegionView<E::View>, Permit), ExecuteError> {
+        let (view, permit) = self.view(context, [], Access::Maintain).await?;
         if view.epoch().version == version {
-            return Ok(view);
+            return Ok((view, permit));
         }
         Err(RegionError::EpochNotMatch { current: vec![view.region.as_ref().clone()] }.into())
     }
@@ -110,7 +110,7 @@ impl<E: Engine> Executor<E> {
             backoff_ms: 1_000,
         })?;
         let (mut batch, mut removed) = (WriteBatch::new(), 0);
-        let view = self.view_of_version(context, turn.version).await?;
+        let (view, permit) = self.view_of_version(context, turn.version).await?;
         for key in keys {
             let kept = self.checked(view.view.get(RawSpace::Encoded.cf(), key).map_err(MvccError::from))?;
             let Some(kept) = kept else { continue };
@@ -120,11 +120,10 @@ impl<E: Engine> Executor<E> {
             }
         }
         if removed > 0 {
-            let held = Box::new((alone, self.charge(batch.encoded_bytes())?));
-            let (term, epoch, mark) = (view.term, view.epoch(), self.raftstore.standby_mark_of(&view)?);
+            let held = Box::new((alone, self.budget.charge(batch.encoded_bytes())?));
             // It must not keep old data on disk while the write is on its way.
             drop(view);
-            self.replicate(pass_mark(&mark, Proposal { region_id: turn.region, term, epoch, batch, held })).await?;
+            self.propose(&permit, batch, held, None).await?;
         }
         Ok(removed)
     }

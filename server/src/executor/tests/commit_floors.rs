@@ -9,9 +9,8 @@ use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use nokv_proto::version::Version;
 use nokv_raftstore::{NewRegion, PeerId, SplitRequest};
 
-use super::super::CommitRefusal;
+use super::super::CommitRejection;
 use super::super::commit_failpoints::SET_FLOOR_AS_FORMER_LEADER;
-use super::super::confirmation::StandbyWait;
 use super::in_memory_locks::{Oracle, get, with_oracle};
 use super::*;
 
@@ -58,7 +57,7 @@ impl Txn {
 
     async fn prewrite(&self, region: u64) {
         let command = prewrite(&["k"], self.start_ts.0);
-        let executor = self.rig.executor.unrestricted().waiting(StandbyWait::of(Some(&Default::default())));
+        let executor = holding_commits(&self.rig.executor);
         assert_eq!(executor.prewrite(&context(region), command, Timestamp::ZERO).await.unwrap().errors, []);
     }
 
@@ -84,7 +83,7 @@ impl Txn {
 
     /// Records a copy of region 1 at a new timestamp.
     async fn copy(&self) {
-        self.rig.executor.read_timestamps.note_copy(RegionId(1), self.now().await);
+        self.rig.executor.commit_order.record_copy(RegionId(1), self.now().await);
     }
 
     async fn commit_ts_before_a_copy(&self) -> Timestamp {
@@ -94,9 +93,9 @@ impl Txn {
     }
 
     /// The refusal of a commit, and the number of late commits.
-    async fn guard(&self, region: u64, commit_ts: Timestamp) -> (Option<CommitRefusal>, u64) {
+    async fn guard(&self, region: u64, commit_ts: Timestamp) -> (Option<CommitRejection>, u64) {
         let (executor, keys) = (self.rig.executor.unrestricted(), [Key::encode(b"k")]);
-        let refusal = executor.guard_commit(&context(region), &keys, (self.start_ts, commit_ts)).await.unwrap();
+        let refusal = executor.check_commit(&context(region), &keys, (self.start_ts, commit_ts)).await.unwrap();
         (refusal, executor.late_commits())
     }
 }
@@ -110,7 +109,7 @@ async fn a_first_attempt_sets_no_floor_after_the_response_to_the_second() {
 }
 
 /// The first attempt resumes after a split, and after the new region has answered the second.
-async fn commit_under_another_leadership() -> (Option<CommitRefusal>, u64) {
+async fn commit_under_another_leadership() -> (Option<CommitRejection>, u64) {
     let txn = Txn::begin().await;
     let first = txn.paused_prewrite().await;
     txn.split().await;
@@ -128,7 +127,7 @@ async fn a_first_attempt_sets_no_floor_after_its_leadership() {
     failpoint::set(Some(SET_FLOOR_AS_FORMER_LEADER));
     let planted = commit_under_another_leadership().await;
     failpoint::set(None);
-    assert_eq!(planted, (Some(CommitRefusal::TooOld), 0));
+    assert_eq!(planted, (Some(CommitRejection::TooOld), 0));
 }
 
 #[tokio::test]
@@ -139,7 +138,7 @@ async fn the_floor_outlasts_a_cancellation_and_a_split() {
     drop(txn.paused_prewrite().await);
     txn.split().await;
     txn.prewrite(3).await;
-    assert_eq!(txn.guard(3, commit_ts).await, (Some(CommitRefusal::TooOld), 0));
+    assert_eq!(txn.guard(3, commit_ts).await, (Some(CommitRejection::TooOld), 0));
 }
 
 #[tokio::test]
@@ -151,7 +150,7 @@ async fn with_a_standby_an_early_timestamp_is_refused_although_the_region_splits
     let first = txn.paused_prewrite().await;
     txn.split().await;
     first.await;
-    assert_eq!(txn.guard(3, commit_ts).await, (Some(CommitRefusal::TooOld), 0));
+    assert_eq!(txn.guard(3, commit_ts).await, (Some(CommitRejection::TooOld), 0));
 }
 
 #[tokio::test]
@@ -160,7 +159,7 @@ async fn the_floor_rises_until_the_first_response() {
     let first = txn.paused_prewrite().await;
     let commit_ts = txn.commit_ts_before_a_copy().await;
     let (guarded, ()) = join(txn.prewrite(1).then(|()| txn.guard(1, commit_ts)), first).await;
-    assert_eq!(guarded, (Some(CommitRefusal::TooOld), 0));
+    assert_eq!(guarded, (Some(CommitRejection::TooOld), 0));
 }
 
 #[tokio::test]

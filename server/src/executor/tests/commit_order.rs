@@ -7,7 +7,7 @@ use nokv_proto::version::Version;
 use nokv_raftstore::RegionError;
 
 use super::super::commit_failpoints::IGNORE_NEWEST_READS;
-use super::super::{CommitRefusal, NotCommitted};
+use super::super::{CommitRejection, NotCommitted};
 use super::held_commits::Silent;
 use super::in_memory_locks::{Oracle, commit, get, with_oracle};
 use super::*;
@@ -68,7 +68,7 @@ async fn a_commit_is_moved_only_where_all_stores_follow_the_primary() {
         match (reply, found.unwrap(), all_follow, read_at) {
             (Ok(Timestamp(20)), Some(20), _, 19) => {}
             (Ok(Timestamp(later @ 100..)), Some(found), true, 20) if found == later => {}
-            (Err(NotCommitted::Refused(CommitRefusal::NotUpgraded)), None, false, 20) => {}
+            (Err(NotCommitted::Rejected(CommitRejection::NotUpgraded)), None, false, 20) => {}
             wrong => panic!("{wrong:?}"),
         }
     }

@@ -6,7 +6,7 @@ use nokv_client::{ConfirmationSource, OracleError, TimestampOracle};
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use nokv_proto::version::Version;
 
-use super::super::confirmation::{HELD_MAX, StandbyWait};
+use super::super::confirmation::HELD_MAX;
 use super::*;
 
 /// Placement that does not respond.
@@ -52,8 +52,8 @@ async fn held_responses_are_bounded_and_leave_with_their_requests() {
 async fn without_placement_only_a_marked_region_holds_its_commits() {
     let rig = Rig::start(ExecutorOptions::default()).await;
     let owner = rig.executor.clone().with_oracle(Arc::new(Silent));
-    let executor = owner.unrestricted().waiting(StandbyWait::of(Some(&Default::default())));
-    let is_held = |region| executor.await_standby(RegionId(region), Timestamp(7)).now_or_never().is_none();
+    let executor = holding_commits(&owner);
+    let is_held = |region| executor.hold_response(RegionId(region), Some(Timestamp(7))).now_or_never().is_none();
     assert!(is_held(1), "a leader of an earlier release sets no mark");
     rig.raftstore.cluster_version().assume(Version::CURRENT);
     owner.mark(RegionId(2)).await.unwrap();

@@ -13,13 +13,13 @@ use nokv_raftstore::{Pipelined as _, RegionError};
 use super::in_memory_locks::{commit, with_oracle};
 use super::*;
 use crate::executor::PrewriteTerms;
-use crate::executor::max_ts_sync::Leadership;
 use crate::executor::pending_writes::{KEYS_MAX, PendingWrites, QUEUE_MAX};
+use nokv_raftstore::Leadership;
 
 async fn blind(rig: &Rig, start_ts: u64) -> PrewriteReply {
     let terms = PrewriteTerms { is_blind: true, ..PrewriteTerms::default() };
     let command = Prewrite { commit_by: CommitBy::OnePhase, ..prewrite(&["k"], start_ts) };
-    rig.executor.unrestricted().prewrite_on(&context(1), command, &terms).await.unwrap()
+    rig.executor.unrestricted().prewrite_with(&context(1), command, &terms).await.unwrap().0
 }
 
 async fn lock(rig: &Rig, start_ts: u64) -> (Option<Bytes>, Timestamp) {

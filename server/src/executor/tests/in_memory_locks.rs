@@ -232,7 +232,7 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
     assert!(!commit(&rig.executor, "a", start_ts.0, 0).await.commit_ts.is_zero());
     clock.set(0);
     let ahead = start_ts.later(40);
-    while !rig.executor.max_ts_sync.clock().has_reached(ahead) {
+    while !rig.executor.commit_order.clock().has_reached(ahead) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(get(&rig.executor, "b", ahead.0).await, Ok(None), "so far it must have come by now");
@@ -244,10 +244,10 @@ async fn while_the_clock_is_unavailable_nothing_commits_ahead_of_it() {
 
     // The answer to what has committed waits for the clock's own word.
     clock.set(0);
-    assert_eq!(rig.executor.max_ts_sync.timestamp().await, None);
+    assert_eq!(rig.executor.commit_order.allocate().await, None);
     clock.set(10_500);
-    rig.executor.until_passed(Timestamp::compose(10_400, 0)).await.unwrap();
-    assert!(rig.executor.max_ts_sync.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
+    rig.executor.commit_order.wait_until_passed(Timestamp::compose(10_400, 0)).await.unwrap();
+    assert!(rig.executor.commit_order.clock().has_passed(Timestamp::compose(10_400, 0), tokio::time::Instant::now()));
 }
 
 /// A commit waits for a clock that returns at 20 s. Meanwhile a reader pushes its lock to `pushed_to_ms`.
@@ -300,9 +300,9 @@ async fn an_unavailable_oracle_is_asked_again_before_a_timestamp_is_refused() {
     let clock = Arc::new(SetClock::default());
     rig.executor = rig.executor.clone().with_oracle(clock.clone());
     clock.set(10_000);
-    assert!(rig.executor.max_ts_sync.timestamp().await.is_some());
+    assert!(rig.executor.commit_order.allocate().await.is_some());
     clock.set(0);
-    let mut waiting = std::pin::pin!(rig.executor.await_clock(Timestamp::compose(3_600_000, 0)));
+    let mut waiting = std::pin::pin!(rig.executor.commit_order.wait_for_clock(Timestamp::compose(3_600_000, 0)));
     assert_eq!(futures_util::FutureExt::now_or_never(&mut waiting), None, "it is not refused at once");
     clock.set(3_600_000);
     assert_eq!(waiting.await, Ok(()));

@@ -144,7 +144,7 @@ async fn the_timestamp_raises_max_ts_and_must_not_be_below_the_safe_point() {
     let rig = with_table(3).await;
     for version in [30, u64::MAX] {
         assert_eq!(total(compute(&rig, of_table(sum(), version)).await), Some(3));
-        assert_eq!(rig.executor.in_memory_locks.max_ts(), Timestamp(30));
+        assert_eq!(rig.executor.commit_order.max_ts(), Timestamp(30));
     }
     rig.executor.raise_safe_point(&context(2), Timestamp(25)).await.unwrap();
     let refused = compute(&rig, of_table(sum(), 24)).await;

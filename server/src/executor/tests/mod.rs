@@ -45,7 +45,7 @@ use nokv_raftstore::{Config, Raftstore, RequestContext, RunningStore, StoreError
 use nokv_transport::{Inbox, Network, OutgoingSnapshot, RegionId, SendRefused, StoreId};
 use parking_lot::{Condvar, Mutex};
 
-use super::{ExecuteError, Executor, ExecutorOptions, RawSpace, RawWrite};
+use super::{Authorized, ExecuteError, Executor, ExecutorOptions, RawSpace, RawWrite, StandbyWait};
 use crate::boot_clock::BootClock;
 
 const STORE: StoreId = StoreId(1);
@@ -152,6 +152,13 @@ fn region(id: u64, start: &str, end: &str) -> Region {
 
 pub(crate) fn context(region: u64) -> RequestContext {
     RequestContext { region_id: RegionId(region), ..Default::default() }
+}
+
+/// The executor for a client that leaves the wait for a semi-synchronous standby to the store.
+fn holding_commits(executor: &Executor<MemoryEngine>) -> Authorized<'_, MemoryEngine> {
+    let mut executor = executor.unrestricted();
+    executor.request.standby_wait = Some(StandbyWait::default());
+    executor
 }
 
 fn raw<'a>(key: &'a [u8], value: &'a [u8]) -> RawWrite<'a> {

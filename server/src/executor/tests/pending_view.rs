@@ -6,9 +6,9 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::*;
-use crate::executor::max_ts_sync::Leadership;
 use crate::executor::pending_view::PendingView;
 use crate::executor::pending_writes::PendingWrites;
+use nokv_raftstore::Leadership;
 
 const CFS: [Cf; 2] = [Cf::Write, Cf::Default];
 

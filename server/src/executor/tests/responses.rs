@@ -26,7 +26,7 @@ use nokv_raftstore::marks::{Instruction, Step};
 
 use super::requests::{Row, Services, Target, rows};
 use super::*;
-use crate::executor::disk_check::Hold;
+use crate::executor::Hold;
 use crate::executor::{DoomedRange, RangeKind};
 
 const EXPECTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/executor/tests/responses.txt");
@@ -104,7 +104,7 @@ impl State {
         let options = ExecutorOptions { latch_slots: 64, destroy_wait_max: Duration::ZERO, ..Default::default() };
         let (mut rig, oracle) = (Rig::start(options).await, Arc::new(Oracle(allocated(90).into())));
         rig.executor = rig.executor.clone().with_oracle(oracle.clone()).with_histories(true);
-        rig.executor.disk_check.conclude(None);
+        rig.executor.old_disk_check().conclude(None);
         rig.raftstore.cluster_version().assume(Version::CURRENT);
         let (executor, first, ts) = (&rig.executor, &context(1), self.target().ts);
         assert_eq!(rig.prewrite("a", ts(100)).await.unwrap(), 0);
@@ -153,15 +153,15 @@ impl State {
             }
             State::Draining | State::Fenced => {
                 mark(Step::MarkDraining, 1, 0).await;
-                *executor.standby.fence.lock() = (1, self == State::Fenced);
+                executor.record_fence(1, self == State::Fenced);
             }
             State::Standby => mark(Step::MarkStandby, 1, 0).await,
             State::Promoted => {
                 mark(Step::MarkStandby, 1, 0).await;
                 mark(Step::MarkOpen, 2, allocated(300)).await;
             }
-            State::OldDisk => _ = executor.disk_check.hold(Hold::OldDisk),
-            State::OldPlacement => _ = executor.disk_check.hold(Hold::OldPlacement),
+            State::OldDisk => _ = executor.old_disk_check().hold(Hold::OldDisk),
+            State::OldPlacement => _ = executor.old_disk_check().hold(Hold::OldPlacement),
             State::BelowSafePoint => executor.raise_safe_point(first, Timestamp(allocated(250))).await.unwrap(),
         }
     }

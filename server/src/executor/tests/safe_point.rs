@@ -8,7 +8,6 @@ use nokv_client::{OracleError, TimestampOracle};
 use nokv_engine::MemoryEngine;
 use nokv_percolator::{Get, Key, ReadPoint, Timestamp};
 
-use super::super::disk_check::DiskCheck;
 use super::super::{Executor, SafePointKeeper, SafePointRefusal};
 use super::context;
 use super::{ExecutorOptions, Rig};
@@ -88,11 +87,11 @@ async fn nobody_goes_past_what_the_cluster_holds() {
 async fn a_store_lists_no_idle_replica_until_its_disk_is_accepted() {
     let rig = Rig::start(ExecutorOptions::default()).await;
     let mut executor = rig.executor.clone();
-    executor.disk_check = Arc::new(DiskCheck::new(true));
+    executor = executor.with_histories(true);
     assert!(executor.idle_without_locks(at(1)).await.unwrap().is_empty());
     assert!(executor.accept_store_safe_point(at(1), CLOCK_MS).await.unwrap().unwrap().is_empty());
     assert_eq!(executor.safe_point(), Timestamp::ZERO);
-    executor.disk_check.conclude(None);
+    executor.old_disk_check().conclude(None);
     executor.accept_store_safe_point(at(1), CLOCK_MS).await.unwrap().unwrap();
     assert_eq!(executor.safe_point(), at(1));
 }

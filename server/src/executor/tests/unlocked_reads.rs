@@ -67,7 +67,7 @@ async fn such_a_read_in_the_future_drives_no_commit_there() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_check_neither_raises_the_bound_of_an_async_commit_nor_makes_it_fall_back() {
     let (rig, _) = with_oracle(ExecutorOptions::default()).await;
-    rig.executor.count_read([], Timestamp(500)).await.unwrap();
+    rig.executor.commit_order.raise_max_ts(Timestamp(500));
     for (asked, max_commit_ts, expected) in [(0, 0, 11), (20, 0, 20), (20, 30, 20)] {
         let command = check_absent("a", 10, CommitBy::Async { secondaries: Vec::new() });
         let command = Prewrite { min_commit_ts: Timestamp(asked), ..command };

@@ -1,52 +1,44 @@
-//! What all responses have in common: a place for a region error, and a way to see what kind of answer they are.
-//! A response has a region error or an answer, never both; that is decided here, once for all calls.
+//! What all responses have in common. A response has either a region error or a result, never both.
+//! [`answer`] builds the response of every call, and [`Kind`] classifies it for the metrics.
 
-use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::{coprocessor, errorpb, kvrpcpb, tinykvpb};
 use tonic::Status;
 
 use super::region_error::{self, KeySpace};
-use crate::executor::ExecuteError;
+use crate::executor::Rejection;
 
-/// What kind of answer a response is, for the counters.
+/// The outcome of a request, for the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// What was asked for.
     Ok,
-    /// The keys' state does not allow it.
+    /// The state of a key does not allow the request.
     KeyError,
-    /// This region, here and now, does not serve it.
+    /// This replica does not serve the request now.
     RegionError,
 }
 
-/// A response of one of the calls.
+/// The response of a call.
 pub(crate) trait Answer: Default {
-    /// The response that is nothing but this region error.
+    /// A response that contains only this region error.
     fn refused(error: Box<errorpb::Error>) -> Self;
-    /// What kind of answer it is.
+    /// The outcome that the response reports.
     fn kind(&self) -> Kind;
-    /// Whether it is the region error `server_is_busy`.
+    /// True if the response is the region error `server_is_busy`.
     fn is_busy(&self) -> bool;
-    /// The region error `not_leader`, if it is that.
+    /// The region error `not_leader`, if the response has that error.
     fn not_leader(&mut self) -> Option<&mut errorpb::NotLeader>;
 }
 
-/// Makes the response to a command's result: a region error or an answer, never both.
+/// Builds the response to a command's result.
 pub(crate) fn answer<T, A: Answer>(
-    result: Result<T, ExecuteError>,
+    result: Result<T, impl Into<Rejection>>,
     keys: KeySpace,
     on_success: impl FnOnce(T) -> A,
 ) -> Result<A, Status> {
     match result {
         Ok(reply) => Ok(on_success(reply)),
-        Err(error) => region_error::to_wire(error, keys).map(A::refused),
+        Err(error) => region_error::to_wire(error.into(), keys).map(A::refused),
     }
-}
-
-/// The response to a request whose history is not known to be the current one. The client asks placement.
-pub(crate) fn other_history<A: Answer>() -> A {
-    let text = "the cluster has begun another history, or this store cannot reach placement";
-    A::refused(Box::new(errorpb::Error { message: tag(ErrorCode::HistoryEnded, text), ..Default::default() }))
 }
 
 macro_rules! answer {

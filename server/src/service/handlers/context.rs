@@ -1,15 +1,17 @@
-//! What every request must carry before anything is done with it. What is missing or impossible is the client's
-//! mistake:
-//! `InvalidArgument`, with a text that names it.
+//! Decodes the context of a request, and validates keys. A missing or impossible field is the client's mistake, and
+//! gets `InvalidArgument` with a message that names the field.
 
 use bytes::Bytes;
+use nokv_client::MUTATE_SOURCE;
 use nokv_percolator::{Isolation, Key, ReadPoint, Timestamp};
 use nokv_proto::kvrpcpb;
 use nokv_raftstore::RequestContext;
 use nokv_transport::RegionId;
 use tonic::Status;
 
-/// Where a request wants to go.
+use crate::executor::{ClientKind, ReadTag, RequestInfo, StandbyWait};
+
+/// The region and the peer to which a request is addressed.
 pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<RequestContext, Status> {
     let Some(context) = context else {
         return Err(Status::invalid_argument(
@@ -31,13 +33,22 @@ pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
     })
 }
 
-/// The history that a request names; 0 = any.
-pub(crate) fn history_of(context: Option<&kvrpcpb::Context>) -> u64 {
-    context.map_or(0, |context| context.nokv_history)
+/// The other properties of a request. The Rust client of release 0.4 sends two of them in fields of kvproto that have
+/// other meanings, `request_source` and `task_id`.
+pub(crate) fn request_info(client: ClientKind, context: Option<&kvrpcpb::Context>) -> RequestInfo {
+    let Some(context) = context else { return RequestInfo { client, ..RequestInfo::default() } };
+    RequestInfo {
+        client,
+        is_mutate: context.request_source == MUTATE_SOURCE,
+        history: context.nokv_history,
+        read_tag: ReadTag(context.task_id),
+        export_ts: Timestamp(context.nokv_export_ts),
+        standby_wait: (!context.nokv_awaits_standby).then(|| StandbyWait::new(context.max_execution_duration_ms)),
+    }
 }
 
-/// The point at which a read takes place. Of what is taken from a lock the commit timestamp is not known, so who wants
-/// to know that has to wait for the commit record.
+/// The timestamp and the isolation level of a read. A value that is read from a lock has no commit timestamp yet, so a
+/// read that needs the commit timestamp must wait for the commit record.
 pub(crate) fn read_point(
     context: Option<&kvrpcpb::Context>,
     version: u64,
@@ -64,7 +75,7 @@ pub(crate) fn read_point(
     })
 }
 
-/// Refuses keys that can never be written; `what` says which field holds it.
+/// Rejects a key that can never be written. `what` is the name of its field.
 pub(crate) fn check_write_key(key: &[u8], what: &str) -> Result<(), Status> {
     if key.is_empty() {
         return Err(Status::invalid_argument(format!("{what} is empty; a key to write must have at least one byte")));
@@ -72,7 +83,7 @@ pub(crate) fn check_write_key(key: &[u8], what: &str) -> Result<(), Status> {
     check_key_size(key, what)
 }
 
-/// Refuses keys that are too long. Raw keys may be empty: TiKV's client for Java writes that one whenever it starts.
+/// Rejects a key that is too long. A raw key may be empty, because TiKV's Java client writes that key at every start.
 pub(crate) fn check_key_size(key: &[u8], what: &str) -> Result<(), Status> {
     if key.len() > Key::USER_KEY_BYTES_MAX {
         let text = format!("{what} is too long: {} bytes, the limit is {}", key.len(), Key::USER_KEY_BYTES_MAX);
@@ -81,7 +92,7 @@ pub(crate) fn check_key_size(key: &[u8], what: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Keys to write, encoded.
+/// Validates and encodes the keys of a write.
 pub(crate) fn write_keys<K: AsRef<[u8]>>(keys: &[K], what: &str) -> Result<Vec<Key>, Status> {
     let encode = |(at, key): (usize, &K)| {
         check_write_key(key.as_ref(), &format!("{what}[{at}]"))?;
@@ -90,7 +101,7 @@ pub(crate) fn write_keys<K: AsRef<[u8]>>(keys: &[K], what: &str) -> Result<Vec<K
     keys.iter().enumerate().map(encode).collect()
 }
 
-/// A bound of a range of user keys, encoded. An empty one is none: it stands for the end of a region, or of all.
+/// Encodes a bound of a range of user keys. An empty bound stays empty, and means that the range is unbounded.
 pub(crate) fn encoded_bound(user_key: &[u8]) -> Bytes {
     if user_key.is_empty() { Bytes::new() } else { Key::encode(user_key).into_encoded() }
 }

@@ -204,7 +204,7 @@ impl Scans {
         }
         Ok(match executor.raw_scan_ranges(&context, keys.space, &ranges, self.key_only).await {
             Ok(pairs) => Ok(to_wire(pairs)),
-            Err(error) => Err(region_error::to_wire(error, keys.space.into())?),
+            Err(error) => Err(region_error::to_wire(error.into(), keys.space.into())?),
         })
     }
 }

@@ -20,7 +20,7 @@ pub(crate) async fn read_index<E: Engine>(
     match executor.read_index(&context, Timestamp(request.start_ts)).await {
         Ok(read_index) => Ok(ReadIndexResponse { read_index, ..Default::default() }),
         Err(error) => {
-            let error = region_error::to_wire(error, KeySpace::Transactional)?;
+            let error = region_error::to_wire(error.into(), KeySpace::Transactional)?;
             Ok(ReadIndexResponse { region_error: Some(error), ..Default::default() })
         }
     }

@@ -1,35 +1,39 @@
-//! What stopped a command, as the response's region error or as a gRPC status.
-//! Keys in it are in the form in which the region's bounds are kept, as TinyKv's clients expect.
+//! Maps the cause of a rejection to a region error or a gRPC status.
+//! Region bounds in an error stay encoded, as TinyKV's clients expect.
 
 use nokv_percolator::Key;
 use nokv_proto::errorpb;
-use nokv_proto::errors::{ErrorCode, code_of};
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_raftstore::RegionError;
 use tonic::Status;
 
-use crate::executor::ExecuteError;
+use crate::executor::{ExecuteError, Rejection};
 
-/// In which form a request names its keys.
+/// The form of the keys in a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeySpace {
-    /// User keys, encoded here; also raw ones of API V2.
+    /// User keys that the store encodes: transactional keys, and raw keys of API V2.
     Transactional,
-    /// Kept as they are.
+    /// Raw keys that are stored unchanged.
     Raw,
 }
 
-/// The region error to answer.
+/// The region error for a rejection.
 ///
 /// # Errors
-/// The status to answer if it is none of the region's.
-pub(crate) fn to_wire(error: ExecuteError, keys: KeySpace) -> Result<Box<errorpb::Error>, Status> {
-    match error {
-        // A client would repeat the request after a region error, and take a key error for a rollback.
-        ExecuteError::Region(RegionError::ServerIsBusy { reason, .. })
-            if code_of(&reason) == Some(ErrorCode::Unconfirmed) =>
-        {
-            Err(Status::unknown(reason))
+/// The gRPC status for a rejection that the client must not handle as a region error.
+pub(crate) fn to_wire(rejection: Rejection, keys: KeySpace) -> Result<Box<errorpb::Error>, Status> {
+    let error = match rejection {
+        // A client would retry after a region error, and would take a key error for a rollback.
+        Rejection::Unconfirmed(unconfirmed) => return Err(Status::unknown(unconfirmed.to_string())),
+        Rejection::AsyncCommitUnavailable => return Err(Status::invalid_argument(Rejection::NO_ASYNC_COMMIT)),
+        Rejection::EndedHistory => {
+            let message = tag(ErrorCode::HistoryEnded, Rejection::OTHER_HISTORY);
+            return Ok(Box::new(errorpb::Error { message, ..Default::default() }));
         }
+        rejection => ExecuteError::from(rejection),
+    };
+    match error {
         ExecuteError::Region(error) => Ok(Box::new(undetermined_alone(as_asked(error, keys).into()))),
         ExecuteError::ClockUnknown { .. } => Ok(Box::new(errorpb::Error {
             message: error.to_string(),
@@ -42,7 +46,7 @@ pub(crate) fn to_wire(error: ExecuteError, keys: KeySpace) -> Result<Box<errorpb
     }
 }
 
-/// client-go looks at `stale_command` first, and repeats what it should report as undetermined.
+/// client-go checks `stale_command` first, and would retry a request that it should report as undetermined.
 fn undetermined_alone(mut error: errorpb::Error) -> errorpb::Error {
     if error.undetermined_result.is_some() {
         error.stale_command = None;
@@ -50,7 +54,7 @@ fn undetermined_alone(mut error: errorpb::Error) -> errorpb::Error {
     error
 }
 
-/// Names a key as the request did; the bounds stay encoded, as regions are described everywhere.
+/// Reports the key in the form that the request used. The region's bounds stay encoded.
 fn as_asked(mut error: RegionError, keys: KeySpace) -> RegionError {
     if keys == KeySpace::Transactional
         && let RegionError::KeyNotInRegion { key, .. } = &mut error

@@ -1,40 +1,26 @@
-//! The calls that read transactional keys: KvGet, KvBatchGet, KvScan, KvScanLock.
-//! None of them latches anything or leaves a log entry.
-//! Each turns its request into a command, and the reply into the response; the rules are percolator's.
+//! The calls that read transactional keys: KvGet, KvBatchGet, KvScan and KvScanLock.
+//! Each handler decodes kvproto's request into Percolator's command, and encodes the reply.
 
 use nokv_engine::Engine;
 use nokv_percolator::{BatchGet, Get, Key, KeyError, Pair, Timestamp};
 use nokv_proto::kvrpcpb::{
-    BatchGetRequest, BatchGetResponse, Context, GetRequest, GetResponse, KvPair, OmittedEntries, ScanLockRequest,
+    BatchGetRequest, BatchGetResponse, GetRequest, GetResponse, KvPair, OmittedEntries, ScanLockRequest,
     ScanLockResponse, ScanRequest, ScanResponse,
 };
 use nokv_raftstore::RequestContext;
 use nokv_spaces::Tally;
 use tonic::Status;
 
-use super::answer::{answer, other_history};
-use super::context::{encoded_bound, history_of, read_point, request_context};
+use super::answer::answer;
+use super::context::{encoded_bound, read_point, request_context};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, Executor, ReadPurpose, ReadTag, RegionLocks, RegionScan};
+use crate::executor::{Authorized, Executor, RegionLocks, RegionScan};
 
 pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequest) -> Result<GetResponse, Status> {
     let (with_commit_ts, written_after) = (request.need_commit_ts, Timestamp(request.nokv_written_after));
-    let tag = ReadTag::of(request.context.as_ref());
-    let (history, purpose) =
-        (history_of(request.context.as_ref()), ReadPurpose::of(export_ts_of(request.context.as_ref())));
     let (context, command) = get_command(request)?;
-    let result = match executor.get_tagged(&context, &command, tag, purpose).await {
-        // In a box, so that other gets pay nothing for it.
-        Ok(Ok(None)) if written_after != Timestamp::ZERO => {
-            Box::pin(executor.deletion(&context, &command, written_after)).await
-        }
-        result => result,
-    };
-    // Afterwards: a standby learns of a new history with the timestamp that it reads at.
-    if !executor.is_in_history(context.region_id, history).await {
-        return Ok(other_history());
-    }
+    let result = executor.read_key(&context, command, written_after).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(Some(found)) => {
             let commit_ts = if with_commit_ts { found.commit_ts.0 } else { 0 };
@@ -45,7 +31,7 @@ pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequ
     })
 }
 
-/// Takes the request whole, as all do that are called often: what an async function has borrowed from, it keeps.
+/// Consumes the request, so that the handler's future does not have to hold it.
 fn get_command(request: GetRequest) -> Result<(RequestContext, Get), Status> {
     let context = request_context(request.context.as_ref())?;
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
@@ -59,12 +45,7 @@ pub(crate) async fn batch_get<E: Engine>(
     let context = request_context(request.context.as_ref())?;
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
     let command = BatchGet { keys: request.keys.iter().map(|key| Key::encode(key)).collect(), read };
-    let (tag, purpose) =
-        (ReadTag::of(request.context.as_ref()), ReadPurpose::of(export_ts_of(request.context.as_ref())));
-    let result = executor.batch_get_tagged(&context, &command, tag, purpose).await;
-    if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
-        return Ok(other_history());
-    }
+    let result = executor.read_keys(&context, command).await;
     let with_commit_ts = request.need_commit_ts;
     answer(result, KeySpace::Transactional, |reply| {
         let pairs = match reply {
@@ -104,11 +85,8 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
         key_only: request.key_only,
         reverse: request.reverse,
     };
-    if !executor.is_in_history(context.region_id, history_of(request.context.as_ref())).await {
-        return Ok(other_history());
-    }
     if request.nokv_changed_since != 0 {
-        // In a box, so that other scans pay nothing for it.
+        // The box keeps this path out of the future of every scan.
         let result = Box::pin(executor.changed_keys(&context, scan, Timestamp(request.nokv_changed_since))).await;
         return answer(result, KeySpace::Transactional, |reply| match reply {
             Ok((keys, nokv_has_deletions)) => {
@@ -118,19 +96,16 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
             Err(error) => failed_scan(error),
         });
     }
-    let result = executor.scan_visible(&context, &scan, export_ts_of(request.context.as_ref())).await;
+    let result = executor.read_range(&context, scan).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(mut pairs) => {
-            let omits = request.nokv_omit_unexpired && !scan.key_only && pairs.iter().all(|pair| pair.result.is_ok());
-            let nokv_omitted = omits.then(|| Box::new(omit_unexpired(&mut pairs, scan.read.version)));
+            let omits =
+                request.nokv_omit_unexpired && !request.key_only && pairs.iter().all(|pair| pair.result.is_ok());
+            let nokv_omitted = omits.then(|| Box::new(omit_unexpired(&mut pairs, Timestamp(request.version))));
             ScanResponse { pairs: pairs.into_iter().map(pair_to_wire).collect(), nokv_omitted, ..Default::default() }
         }
         Err(error) => failed_scan(error),
     })
-}
-
-fn export_ts_of(context: Option<&Context>) -> Timestamp {
-    Timestamp(context.map_or(0, |context| context.nokv_export_ts))
 }
 
 fn failed_scan(error: KeyError) -> ScanResponse {
@@ -138,7 +113,7 @@ fn failed_scan(error: KeyError) -> ScanResponse {
     ScanResponse { error, pairs, ..Default::default() }
 }
 
-/// Removes the pairs that a sweep only counts. The last one stays: the next page begins behind it.
+/// Removes the pairs that an expiry sweep only counts. The last pair stays, because the next page starts after it.
 fn omit_unexpired(pairs: &mut Vec<Pair>, now: Timestamp) -> OmittedEntries {
     let (last, mut tally) = (pairs.pop(), Tally::default());
     pairs.retain(|pair| {
@@ -161,7 +136,7 @@ pub(crate) async fn scan_lock<E: Engine>(
         lower: encoded_bound(&request.start_key),
         upper: encoded_bound(&request.end_key),
         max_ts: Timestamp(request.max_version),
-        // In TiKV's call no limit is none at all.
+        // In TiKV's protocol, 0 means unlimited.
         limit: if limit == 0 { usize::MAX } else { limit },
     };
     let result = executor.scan_locks(&context, &locks).await;
@@ -171,8 +146,8 @@ pub(crate) async fn scan_lock<E: Engine>(
     })
 }
 
-/// Downwards from no key at all is downwards from the last one there is. client-go asks the first region for that,
-/// whose keys would be a wrong answer, and an empty one no better.
+/// A reverse scan without a start key starts at the end of the key space. client-go sends such a scan to the first
+/// region, where any result would be wrong.
 pub(crate) fn check_reverse_start<E: Engine>(
     executor: &Executor<E>,
     context: &RequestContext,
@@ -181,7 +156,7 @@ pub(crate) fn check_reverse_start<E: Engine>(
     let Some(status) = executor.raftstore().region(context.region_id).filter(|_| start_key.is_empty()) else {
         return Ok(());
     };
-    // Who knows the region as it was before first learns how it is now.
+    // A client with an old epoch must get the region error first.
     let is_known =
         context.epoch.is_none_or(|epoch| epoch.version == status.state.region.region_epoch.unwrap_or_default().version);
     if status.state.region.end_key.is_empty() || !is_known {

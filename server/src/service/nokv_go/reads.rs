@@ -86,7 +86,7 @@ async fn past_locks<E: Engine, A, F: Future<Output = Result<A, Status>>>(
         }
         if version == u64::MAX {
             // Now the read lies below the timestamps that its caller takes next.
-            executor.date_reads().await;
+            executor.timestamp_reads().await;
         }
         return Ok(response);
     }

@@ -1,5 +1,5 @@
 //! The writes of NoKV's Go client. It allocates its commit timestamp before it locks, sends that one to every region,
-//! and neither retries nor rolls back a failed commit. So the stores choose for it: see `executor/later_commit.rs`.
+//! and neither retries nor rolls back a failed commit. So the stores choose for it: see `later_commit.rs`.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::executor::Authorized;
 use crate::service::handlers::answer::answer;
 use crate::service::handlers::context::request_context;
 use crate::service::handlers::region_error::KeySpace;
-use crate::service::handlers::{key_error, txn_write};
+use crate::service::handlers::{key_error, prewrite, txn_write};
 
 /// How long a prewrite waits for the locks in its way, before it reports them.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ pub(super) async fn prewrite<E: Engine>(
 ) -> Result<PrewriteResponse, Status> {
     let (start_ts, primary) = (Timestamp(request.start_version), request.primary_lock.clone());
     if !executor.orders_commit(start_ts) || request.mutations.is_empty() {
-        return txn_write::prewrite(executor, request).await;
+        return prewrite::prewrite(executor, request).await;
     }
     let context = request_context(request.context.as_ref())?;
     let keys: Vec<_> = request.mutations.iter().map(|mutation| Key::encode(&mutation.key)).collect();
@@ -49,13 +49,13 @@ async fn prewrite_past_ended_locks<E: Engine>(
     executor: Authorized<'_, E>,
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
-    let response = txn_write::prewrite(executor, request.clone()).await?;
+    let response = prewrite::prewrite(executor, request.clone()).await?;
     let lock = |error: &KeyError| error.locked.clone().filter(|it| executor.orders_commit(Timestamp(it.lock_version)));
     let locks: Option<Vec<_>> = response.errors.iter().map(lock).collect();
     if let Some((client, locks)) = executor.client().zip(locks.filter(|locks| !locks.is_empty()))
         && client.with_deadline(RESOLVE_MAX).finish_locks(locks).await.is_ok()
     {
-        return txn_write::prewrite(executor, request).await;
+        return prewrite::prewrite(executor, request).await;
     }
     Ok(response)
 }

@@ -23,10 +23,11 @@ use super::looked_at::LookedAt;
 use super::principal::Principal;
 use super::requests::Guarded;
 use super::scope::RequestScope;
-use crate::executor::{Authorized, ExecuteError, Executor, StandbyWait};
+use crate::executor::{Authorized, ExecuteError, Executor};
 use crate::resolved_ts_worker::check_leader;
 use crate::service::calls::CallMetrics;
 use crate::service::handlers::answer::Answer;
+use crate::service::handlers::context::request_info;
 use crate::service::next_leader::with_next_leader;
 use crate::slow_log::summary::Summarize;
 
@@ -114,7 +115,7 @@ impl<E: Engine> GuardedExecutor<E> {
         keys: Range<&[u8]>,
     ) -> Result<Authorized<'a, E>, Status> {
         scope.check_range(call, action, space, keys)?;
-        Ok(self.executor.on_behalf_of(scope))
+        Ok(self.executor.on_behalf_of(scope, request_info(scope.client(), None)))
     }
 
     /// Runs `handler` on `request` if the caller has permission for its keys.
@@ -129,7 +130,7 @@ impl<E: Engine> GuardedExecutor<E> {
         A: Revealing + Send + 'a,
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
-        let executor = self.executor.on_behalf_of(scope).waiting(StandbyWait::of(request.context()));
+        let executor = self.executor.on_behalf_of(scope, request_info(scope.client(), request.context()));
         let serve = move |request| handler(executor, request);
         match admitted(scope, &request) {
             Ok(Visible::Everything) => Either::Left(serve(request)),
@@ -169,7 +170,7 @@ impl<E: Engine> GuardedExecutor<E> {
         if let Some((principal, known)) = scope.restrictions(|| DESTROY_RANGE)? {
             principal.note_outcome(&known.rights, DESTROY_RANGE, request.check(&LookedAt::new(&known.rights)))?;
         }
-        Ok(self.executor.on_behalf_of(scope))
+        Ok(self.executor.on_behalf_of(scope, request_info(scope.client(), None)))
     }
 
     /// The lock waits of this store, which name keys of all users.

@@ -8,11 +8,11 @@ use nokv_access::{Action, KeySpace, Right};
 use tonic::codegen::http::Extensions;
 use tonic::{Request, Status};
 
-use super::foreign_client::ClientKind;
+use super::foreign_client::client_kind;
 use super::looked_at::LookedAt;
 use super::principal::{Known, Principal};
 use super::requests::check_range;
-use crate::executor::{Caller, WritableKeys};
+use crate::executor::{Caller, ClientKind, WritableKeys};
 
 /// The refusal of a request that has no scope.
 pub(in crate::service) const NOT_ADMITTED: &str = "permission denied: the request was not admitted with a caller";
@@ -61,6 +61,11 @@ impl RequestScope {
         Self { sender, client: ClientKind::Own }
     }
 
+    /// The client library that sent the request.
+    pub(in crate::service) fn client(&self) -> ClientKind {
+        self.client
+    }
+
     /// The same for a protocol that NoKV's Rust client does not use.
     pub(in crate::service) fn of_foreign_client(self) -> Self {
         Self { client: self.client.max(ClientKind::Foreign), ..self }
@@ -72,7 +77,7 @@ impl RequestScope {
     /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
-        Ok(Self { client: ClientKind::of(request.metadata()), ..scope })
+        Ok(Self { client: client_kind(request.metadata()), ..scope })
     }
 
     fn attached_to(extensions: &Extensions) -> Option<Self> {
@@ -159,14 +164,6 @@ impl Caller for RequestScope {
             Ok(_) => WritableKeys::All,
             Err(_) => WritableKeys::Nothing,
         }
-    }
-
-    fn is_foreign(&self) -> bool {
-        self.client != ClientKind::Own
-    }
-
-    fn is_client_rust(&self) -> bool {
-        self.client == ClientKind::ClientRust
     }
 }
 

@@ -99,7 +99,7 @@ async fn each_holder_of_a_shared_lock_is_checked_by_its_own_primary() {
         };
         let request = LockRequest { command, mode: LockMode::Shared, wait_max: Duration::ZERO };
         rig.executor
-            .on_behalf_of(&RequestScope::unrestricted())
+            .on_behalf_of(&RequestScope::unrestricted(), Default::default())
             .lock_keys(&context(1), request)
             .await
             .unwrap()

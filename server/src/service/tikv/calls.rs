@@ -15,7 +15,7 @@ macro_rules! tikv_calls {
                 BatchGet kv_batch_get(BatchGetRequest) -> BatchGetResponse: txn_read::batch_get;
                 Scan kv_scan(ScanRequest) -> ScanResponse: txn_read::scan;
                 ScanLock kv_scan_lock(ScanLockRequest) -> ScanLockResponse: txn_read::scan_lock;
-                Prewrite kv_prewrite(PrewriteRequest) -> PrewriteResponse: txn_write::prewrite;
+                Prewrite kv_prewrite(PrewriteRequest) -> PrewriteResponse: prewrite::prewrite;
                 Commit kv_commit(CommitRequest) -> CommitResponse: txn_write::commit;
                 Cleanup kv_cleanup(CleanupRequest) -> CleanupResponse: txn_write::cleanup;
                 BatchRollback kv_batch_rollback(BatchRollbackRequest) -> BatchRollbackResponse:

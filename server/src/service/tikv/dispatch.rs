@@ -22,6 +22,7 @@ use crate::service::cluster_check::ClusterCheck;
 use crate::service::handlers::answer::Answer;
 use crate::service::handlers::delete_range;
 use crate::service::handlers::gc;
+use crate::service::handlers::prewrite;
 use crate::service::handlers::raw;
 use crate::service::handlers::raw_range;
 use crate::service::handlers::txn_lock;

@@ -51,6 +51,7 @@ use super::handlers::answer::Answer;
 use super::handlers::delete_range;
 use super::handlers::gc;
 use super::handlers::key_error;
+use super::handlers::prewrite;
 use super::handlers::raw;
 use super::handlers::raw_range;
 use super::handlers::read_index;

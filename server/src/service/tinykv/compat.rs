@@ -10,6 +10,7 @@ use tonic::Status;
 use crate::executor::Authorized;
 use crate::service::handlers::context::{check_write_key, request_context};
 use crate::service::handlers::key_error;
+use crate::service::handlers::prewrite;
 use crate::service::handlers::raw;
 use crate::service::handlers::txn_write;
 
@@ -21,7 +22,7 @@ pub(crate) async fn prewrite<E: Engine>(
     let mutations = mutations.into_iter().enumerate().map(mutation).collect::<Result<_, _>>()?;
     let request =
         kvrpcpb::PrewriteRequest { context, mutations, primary_lock, start_version, lock_ttl, ..Default::default() };
-    txn_write::prewrite(executor, request).await
+    prewrite::prewrite(executor, request).await
 }
 
 /// TinyKV refuses the empty key, which TiKV takes for a raw one.

@@ -10,7 +10,7 @@ use nokv_raftstore::marks::{Instruction, StandbyMark, StandbyState, Step};
 use nokv_raftstore::{RegionExt as _, RequestContext};
 use nokv_transport::RegionId;
 
-use super::{ExecuteError, Executor};
+use crate::executor::{ExecuteError, Executor};
 use crate::failpoints::KEEP_OLD_MARKS;
 
 const REGIONS_AT_ONCE: usize = 32;
@@ -19,13 +19,13 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 impl<E: Engine> Executor<E> {
     /// Runs until it is dropped.
     pub(crate) async fn restore_lost_marks(self) {
-        let mut marks = self.disk_check.mark.subscribe();
+        let mut marks = self.admission.disk_check.mark.subscribe();
         while !failpoint::is_on(KEEP_OLD_MARKS) {
             let _ = marks.wait_for(Option::is_some).await;
             let regions = self.raftstore.regions().into_iter().map(|it| it.state.region.region_id());
             let lost = |region| {
                 let mark = Some(self.raftstore.standby_mark(region)).filter(|it| it.state != StandbyState::Standby)?;
-                Some((region, self.disk_check.lost_mark(&mark)?))
+                Some((region, self.admission.disk_check.status(&mark).1?))
             };
             let lost = Vec::from_iter(regions.filter_map(lost));
             if lost.is_empty() {
@@ -39,7 +39,12 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    async fn set_mark(&self, region_id: RegionId, mark: StandbyMark) -> Result<(), ExecuteError> {
+    /// Gives a region that this store leads the standby mark `mark`.
+    pub(in crate::executor) async fn set_mark(
+        &self,
+        region_id: RegionId,
+        mark: StandbyMark,
+    ) -> Result<(), ExecuteError> {
         let view = self.view_for_step(&RequestContext { region_id, ..RequestContext::default() }).await?;
         let step = match mark.state {
             StandbyState::Open => Step::MarkOpen,

@@ -1,28 +1,30 @@
-//! Reads where this store follows: it asks the leader how far it has to have applied, waits until it has, and reads its
-//! own data. The leader answers under its lease, or asks its quorum; one question is made for each read.
+//! Follower reads. The follower requests a read index from the leader, waits until it has applied that index, and reads
+//! its own data. Each read makes one request, which the leader serves under its lease or after a quorum round.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nokv_engine::Engine;
 use nokv_engine::fail_point;
+use nokv_engine::failpoint::{self, READ_RESOLVED_BEFORE_APPLY};
 use nokv_percolator::{ReadPoint, Timestamp};
 use nokv_proto::metapb::{Peer, Region};
-use nokv_raftstore::{Raftstore, RegionError, RegionView, RequestContext};
+use nokv_raftstore::{Raftstore, RegionError, RegionExt as _, RegionView, RequestContext};
 use tokio::time::{Instant, sleep};
 
-use super::{DoomedRange, ExecuteError, Executor, RegionScan};
+use crate::executor::{DoomedRange, ExecuteError, Executor};
 use crate::slow_log::stages;
 
-/// How often it is looked whether enough is applied: entries come with the leader's next message.
+/// The interval at which a follower polls its applied index. Entries arrive with the leader's next message.
 const APPLIED_POLL: Duration = Duration::from_millis(1);
 
 /// The leaders of regions, on other stores.
 pub trait Leaders: Send + Sync + 'static {
-    /// Asks `leader` how far a replica of the region has to have applied to hold every write acknowledged before now,
-    /// and reports to it that the region is read at `version` (zero: plain keys).
+    /// Requests the index that a replica must apply to contain every write acknowledged so far. The leader records a
+    /// read of the region at `version`, which is zero for raw keys.
     ///
-    /// The error is the region's, as the leader's store gave it, or `ServerIsBusy` if it gave none in time.
+    /// The error is the leader's region error, or `ServerIsBusy` if the leader does not respond in time.
     fn read_index<'a>(
         &'a self,
         leader: Peer,
@@ -30,9 +32,9 @@ pub trait Leaders: Send + Sync + 'static {
         version: Timestamp,
     ) -> BoxFuture<'a, Result<u64, RegionError>>;
 
-    /// Has `leader` delete a range of transactional keys within the region. Bounds that are empty are the region's.
+    /// Requests that `leader` delete a range of transactional keys. An empty bound stands for the region's bound.
     ///
-    /// The error is the region's, as above; [`RegionError::StaleCommand`] also if it is unknown what happened.
+    /// The errors are those of [`Leaders::read_index`], and [`RegionError::StaleCommand`] if the outcome is unknown.
     fn delete_range<'a>(
         &'a self,
         leader: Peer,
@@ -42,8 +44,8 @@ pub trait Leaders: Send + Sync + 'static {
 }
 
 impl<E: Engine> Executor<E> {
-    /// A view of this replica, where the request allows that it serves, and it follows or `version` is resolved;
-    /// `check` finds what is read to be this region's. `None`: it is the leader's to serve.
+    /// The view of a replica read or a stale read; `None` if the leader must serve the request. `check` validates the
+    /// region.
     pub(super) async fn follower_view(
         &self,
         context: &RequestContext,
@@ -53,13 +55,13 @@ impl<E: Engine> Executor<E> {
         if !context.replica_read {
             return Ok(None);
         }
-        // In a box, so that reads of the leader pay nothing for it.
+        // The box keeps this path out of the future of every read on a leader.
         let found = Box::pin(async {
-            self.disk_check.is_accepted().await?;
+            self.admission.disk_check.is_accepted().await?;
             if let Some(view) = self.resolved_view(context, version) {
                 return Ok(Some(view));
             }
-            let Some(leaders) = self.leaders.as_ref() else { return Ok(None) };
+            let Some(leaders) = self.cluster.leaders.as_ref() else { return Ok(None) };
             let Some(leader) = self.raftstore().leader_elsewhere(context)? else {
                 self.request_resolved_ts(context);
                 return Ok(None);
@@ -68,7 +70,7 @@ impl<E: Engine> Executor<E> {
             let read_index = stages::quorum(leaders.read_index(leader, context, version)).await?;
             let view = self.applied_view(context, read_index).await?;
             if version.is_zero() || version == Timestamp::MAX {
-                // No version keeps what it shows apart from what the leader is about to: see `await_leader`.
+                // This read has no timestamp that hides entries which the leader has not applied yet.
                 self.await_leader(leaders.as_ref(), leader, context, &view, read_index).await?;
             }
             Ok(Some(view))
@@ -80,31 +82,44 @@ impl<E: Engine> Executor<E> {
         Ok(view.check_open(view.range()).is_ok().then_some(view))
     }
 
-    /// Answers a follower that wants to serve a read at `version`: how far it has to have applied.
+    /// A view of this replica, if `version` is at or below the region's resolved timestamp.
+    fn resolved_view(&self, context: &RequestContext, version: Timestamp) -> Option<RegionView<E::View>> {
+        if !context.stale_read || version.is_zero() {
+            return None;
+        }
+        let resolved = self.resolved_ts(context.region_id).filter(|resolved| version <= resolved.ts)?;
+        let index = if failpoint::is_on(READ_RESOLVED_BEFORE_APPLY) { 0 } else { resolved.index };
+        // An error is dropped here, because the request to the leader reports it.
+        let view = self.raftstore.replica_view(context, index).ok().flatten()?;
+        let has_same_range = view.epoch().version == resolved.version;
+        if has_same_range {
+            self.raftstore.metrics().count_resolved_ts_read();
+        }
+        has_same_range.then_some(view)
+    }
+
+    /// Returns the index that a follower must apply before it serves a read at `version`.
     ///
     /// # Errors
     /// [`RegionError`]; the follower passes it on to its client.
     pub async fn read_index(&self, context: &RequestContext, version: Timestamp) -> Result<u64, ExecuteError> {
-        self.disk_check.is_accepted().await?;
+        self.admission.disk_check.is_accepted().await?;
         if version.is_zero() {
             return Ok(self.raftstore().read_index(context).await?);
         }
-        if let Err(error) = self.check_given_out(version).await {
-            // It has no place for a key's error; the follower has answered its client, and others come back later.
+        if let Err(error) = self.commit_order.wait_for_clock(version).await {
+            // The response has no field for a key error. A follower checks the timestamp itself before it asks.
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
         self.request_resolved_ts(context);
-        // As if the whole region were read here: writes that choose their commit timestamp choose one above `version`
-        // from now on, and those that may have chosen one below are waited for.
-        let lower = self.raftstore().enter(context)?.region.start_key.clone();
-        let scan = RegionScan { lower, read: ReadPoint::snapshot(version), ..RegionScan::default() };
-        let view = self.view_to_scan(context, &scan).await?;
+        // The follower may read any key, so the read is recorded for the whole region.
+        let (lower, read) = (self.raftstore().enter(context)?.region.start_key.clone(), ReadPoint::snapshot(version));
+        let view = self.view_of_range(context, &read, (&lower, &Bytes::new()), |it| it.check_key(&lower)).await?;
         Ok(self.raftstore().broadcast_commit(&view)?)
     }
 
-    /// Waits until the leader has applied what `view` shows; it had applied up to `applied` when asked last. This
-    /// replica may have applied more than its leader, and who has seen that here must not be shown less by the leader a
-    /// moment later.
+    /// Waits until the leader, whose last known index is `applied`, has applied all entries in `view`. Otherwise a
+    /// client could read a value here, and then an older value from the leader.
     async fn await_leader(
         &self,
         leaders: &dyn Leaders,
@@ -116,7 +131,7 @@ impl<E: Engine> Executor<E> {
         let shown = Raftstore::<E>::applied_index(view)?;
         let deadline = Instant::now() + self.options.replica_wait_max;
         while applied < shown {
-            nokv_engine::coverage::hit(super::coverage::REPLICA_AHEAD);
+            nokv_engine::coverage::hit(crate::executor::coverage::REPLICA_AHEAD);
             if Instant::now() >= deadline {
                 let reason = format!("the leader of region {} is too far behind this replica", context.region_id);
                 return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 });

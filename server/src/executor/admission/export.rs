@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, failpoint};
-use nokv_percolator::{ReadPoint, Timestamp};
+use nokv_percolator::{ReadPoint, Reply, Timestamp};
 use nokv_raftstore::marks::Span;
-use nokv_raftstore::{RegionError, RegionView, RequestContext};
+use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 
-use super::commit_failpoints::IGNORE_RANGE_READS;
-use super::read::clip;
-use super::{ExecuteError, Executor, RegionScan};
+use super::rules::{Access, check_after_view};
+use crate::executor::commit_failpoints::IGNORE_RANGE_READS;
+use crate::executor::read::clip;
+use crate::executor::safe_point::check_at_least;
+use crate::executor::{ExecuteError, Executor};
 
-/// The pause between two looks for prewrites that are not applied yet.
+/// The interval at which a backup polls for prewrites that are not applied yet.
 const UNAPPLIED_PAUSE: Duration = Duration::from_millis(5);
 
 impl<E: Engine> Executor<E> {
@@ -26,7 +28,8 @@ impl<E: Engine> Executor<E> {
         (lower, upper): (Bytes, Bytes),
         version: Timestamp,
     ) -> Result<(RegionView<E::View>, Bytes), ExecuteError> {
-        if let Err(error) = self.before_read(context, &ReadPoint::snapshot(version)).await? {
+        let read = ReadPoint::snapshot(version);
+        if let Err(error) = self.admit_read(context, &mut read.clone()).await? {
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
         // A range deletion below `version` may not be applied yet. The backup would keep its keys, and a restore would
@@ -37,19 +40,29 @@ impl<E: Engine> Executor<E> {
         }
         if !failpoint::is_on(IGNORE_RANGE_READS) {
             let locks_applied = async {
-                while self.read_timestamps.note_copy(context.region_id, version) < version {
+                while self.commit_order.record_copy(context.region_id, version) < version {
                     tokio::time::sleep(UNAPPLIED_PAUSE).await;
                 }
             };
             self.wait_for_keys(locks_applied).await?;
         }
-        let scan = RegionScan { lower, upper, read: ReadPoint::snapshot(version), ..RegionScan::default() };
-        let view = self.view_to_scan(context, &scan).await?;
-        let (lower, upper) = clip(&scan.lower, &scan.upper, &view.region);
+        let view = self.view_of_range(context, &read, (&lower, &upper), |region| region.check_key(&lower)).await?;
+        let (lower, upper) = clip(&lower, &upper, &view.region);
         view.marks_record()?.spans_to_copy(KeyRange::new(&lower, &upper))?;
-        // Of the answer only the region's error counts: the caller asks `missing_up_to`.
-        let _ = self.check_view(&view, version)?;
+        let state = self.admission.state(self.raftstore.standby_mark_of(&view)?);
+        check_after_view(&state, Access::Read { version, is_export: true })?;
         Ok((view, upper))
+    }
+
+    /// Like [`Executor::view_to_export`], but fails if versions at `version` may be missing.
+    pub(crate) async fn view_to_copy(
+        &self,
+        context: &RequestContext,
+        range: (Bytes, Bytes),
+        version: Timestamp,
+    ) -> Result<Reply<RegionView<E::View>>, ExecuteError> {
+        let (view, _) = self.view_to_export(context, range, version).await?;
+        Ok(check_at_least(version, self.oldest_readable(&view, version)?).map(|()| view))
     }
 
     /// What `class` says of the first span of `range`, and the key up to which it says the same.

@@ -1,27 +1,32 @@
-//! Whether this process runs on an old copy of its disk, which only placement can tell. See `pd_client/receipt.rs`.
-//! The first requests wait for the answer. Without one, only those go on that need no placement.
+//! Whether this process runs on an old copy of its disk, which only placement can tell; see `pd_client/receipt.rs`.
+//! The first requests wait for placement's response. Without a response, only requests that need no placement run.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_engine::failpoint;
-use nokv_proto::nokvpb::ReplicationRecord;
 use nokv_raftstore::RegionError;
-use nokv_raftstore::marks::{StandbyMark, StandbyState};
+use nokv_raftstore::marks::StandbyMark;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::failpoints::SERVE_BEFORE_RECEIPT;
 
-/// For so long after the first request, requests wait for the answer.
+/// Requests wait for the disk check until this long after the first request.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-const PRECEDES_PROMOTION: &str = "this store's disk is from before the cluster was promoted, and may have parts of \
-    transactions; restore a backup, or accept the data with `nokv recover rewound`";
+/// The result of the disk check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DiskStatus {
+    Accepted,
+    /// Placement has not responded.
+    Unknown,
+    Held(Hold),
+}
 
-/// Why a store serves nothing.
+/// Why a store serves no requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     OldDisk,
@@ -44,22 +49,28 @@ impl Hold {
     }
 }
 
-/// What placement has said about the disk.
+impl From<Hold> for RegionError {
+    fn from(hold: Hold) -> Self {
+        RegionError::ServerIsBusy { reason: hold.reason().to_owned(), backoff_ms: 100 }
+    }
+}
+
+/// What placement has reported about the disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
     is_accepted: AtomicBool,
     /// The standby mark that the regions should have, if the store has ever had an old disk.
     pub(super) mark: watch::Sender<Option<StandbyMark>>,
-    /// Spares the requests of all other stores the lock of `mark`.
+    /// False if `mark` is `None`, so that requests on other stores do not take its lock.
     has_mark: AtomicBool,
-    /// It counts only while the disk is not accepted.
+    /// Ignored while `is_accepted` is set.
     hold: Mutex<Option<Hold>>,
     arrived: Notify,
     deadline: OnceLock<Instant>,
 }
 
 impl DiskCheck {
-    /// Without placement, there is nothing to wait for.
+    /// Without placement, the disk is accepted from the start.
     pub(super) fn new(has_placement: bool) -> Self {
         let check = Self::default();
         if !has_placement {
@@ -68,6 +79,7 @@ impl DiskCheck {
         check
     }
 
+    /// Accepts the disk. `mark` is the standby mark that its regions may have lost.
     pub(crate) fn conclude(&self, mark: Option<StandbyMark>) {
         self.mark.send_if_modified(|known| std::mem::replace(known, mark) != mark);
         self.has_mark.store(mark.is_some(), Ordering::Release);
@@ -77,7 +89,7 @@ impl DiskCheck {
         }
     }
 
-    /// Returns false if that was known.
+    /// Stops the store from serving. Returns false if the store was already held for this reason.
     pub(crate) fn hold(&self, hold: Hold) -> bool {
         let is_news = self.hold.lock().replace(hold) != Some(hold);
         self.is_accepted.store(false, Ordering::Release);
@@ -88,53 +100,46 @@ impl DiskCheck {
         self.is_accepted.load(Ordering::Acquire) || failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
-    pub(crate) fn admit(&self) -> Result<(), RegionError> {
-        let hold = if self.has_passed() { None } else { *self.hold.lock() };
-        hold.map_or(Ok(()), |hold| Err(RegionError::ServerIsBusy { reason: hold.reason().to_owned(), backoff_ms: 100 }))
+    /// The status of the disk, and the mark that a region with `mark` would have if its disk were current.
+    pub(super) fn status(&self, mark: &StandbyMark) -> (DiskStatus, Option<StandbyMark>) {
+        let status = match self.has_passed() {
+            true => DiskStatus::Accepted,
+            false => self.hold.lock().map_or(DiskStatus::Unknown, DiskStatus::Held),
+        };
+        let due = self.has_mark.load(Ordering::Acquire).then(|| *self.mark.borrow()).flatten();
+        (status, due.filter(|due| mark.epoch < due.epoch && mark.state != due.state))
     }
 
-    /// The refusal, if no other store would serve the request either.
+    /// Fails if the store is held.
+    pub(crate) fn admit(&self) -> Result<(), RegionError> {
+        let hold = if self.has_passed() { None } else { *self.hold.lock() };
+        hold.map_or(Ok(()), |hold| Err(hold.into()))
+    }
+
+    /// The error of a hold that applies to all stores of the cluster.
     pub(super) fn cluster_hold(&self) -> Option<RegionError> {
         self.admit().err().filter(|_| *self.hold.lock() == Some(Hold::OldPlacement))
     }
 
-    /// False if placement has not answered in time.
+    /// Waits for the check. Returns false if placement has not responded in time, and fails if the store is held.
     pub(crate) async fn is_accepted(&self) -> Result<bool, RegionError> {
-        if self.has_passed() {
-            return Ok(true);
-        }
-        // In a box, so that later requests pay nothing for it.
-        Box::pin(self.wait()).await;
+        self.wait().await;
         self.admit().map(|()| self.has_passed())
     }
 
-    async fn wait(&self) {
-        let arrived = self.arrived.notified();
-        let deadline = *self.deadline.get_or_init(|| Instant::now() + WAIT_MAX);
-        if !self.has_passed() && Instant::now() < deadline {
-            let _ = timeout_at(deadline, arrived).await;
+    pub(super) async fn wait(&self) {
+        if self.has_passed() {
+            return;
         }
-    }
-
-    /// The mark that a region would have, had its disk not gone back to `mark`.
-    pub(super) fn lost_mark(&self, mark: &StandbyMark) -> Option<StandbyMark> {
-        let due = self.has_mark.load(Ordering::Acquire).then(|| *self.mark.borrow())??;
-        (mark.epoch < due.epoch && mark.state != due.state).then_some(due)
-    }
-
-    /// Refuses a read of a region that has gone back to before its promotion. It may have parts of transactions, and
-    /// the timestamp up to which it has none is lost. Within a promotion, no epoch is skipped.
-    pub(super) fn check_promoted(&self, mark: &StandbyMark) -> Result<(), RegionError> {
-        let is_lost = |due: StandbyMark| due.epoch - mark.epoch >= ReplicationRecord::EPOCHS_OF_LOSS;
-        if mark.state == StandbyState::Standby && self.lost_mark(mark).is_some_and(is_lost) {
-            return Err(RegionError::ServerIsBusy { reason: PRECEDES_PROMOTION.to_owned(), backoff_ms: 100 });
-        }
-        Ok(())
-    }
-
-    /// Its state, if that closes the region. A region opens only when the mark is applied.
-    pub(super) fn lost_state(&self, mark: &StandbyMark) -> Option<StandbyState> {
-        self.lost_mark(mark).map(|due| due.state).filter(|state| *state != StandbyState::Open)
+        // The box keeps the timer out of the future of every request.
+        Box::pin(async {
+            let arrived = self.arrived.notified();
+            let deadline = *self.deadline.get_or_init(|| Instant::now() + WAIT_MAX);
+            if !self.has_passed() && Instant::now() < deadline {
+                let _ = timeout_at(deadline, arrived).await;
+            }
+        })
+        .await;
     }
 }
 

@@ -1,33 +1,33 @@
-//! How far each key has been read on this store, in bounded memory: single keys by hash, ranges by region. It errs only
-//! upwards. A reader is recorded before it takes its view, and a writer looks once readers can see its lock, so every
-//! reader is either counted or stopped.
+//! The timestamp cache: the latest read of each key on this store, in bounded memory. Single keys are recorded by hash,
+//! and ranges by region, so the cache may report a timestamp that is too high, but never one that is too low.
 //!
-//! A read of the newest version has no timestamp. It is recorded with the current [`Turn`] instead.
+//! A reader is recorded before it takes its view, and a writer looks up the cache after its lock is visible. So the
+//! writer sees the read, or the reader sees the lock. A read of the newest version is recorded with its [`Turn`].
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use nokv_engine::{KeyRange, failpoint};
 use nokv_percolator::{Key, Timestamp};
-use nokv_proto::kvrpcpb::Context;
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 
-use super::commit_failpoints::{IGNORE_KEY_READS, IGNORE_RANGE_READS};
 use super::turns::Turn;
+use crate::executor::commit_failpoints::{IGNORE_KEY_READS, IGNORE_RANGE_READS};
 
-/// Ranges of a region that are kept apart. Older ones count for the whole region.
+/// The number of ranges that are recorded for a region. An older range is recorded as a read of the whole region.
 const RANGES_MAX: usize = 16;
-/// Tags of one client lie closer together than this.
+/// The tags of one client differ by less than this number.
 const TAGS_OF_A_CLIENT: u64 = 1 << 32;
 
-/// The latest of some reads.
+/// The latest reads of some keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reads {
-    /// Of those with a timestamp.
+    /// The latest read with a timestamp.
     pub(super) at: Timestamp,
-    /// Of those without.
+    /// The latest read of the newest version.
     pub(super) turn: Turn,
 }
 
@@ -41,26 +41,22 @@ impl Reads {
     }
 }
 
-/// Names a client's reads of the newest version, and rises with time. A writer that gives one says that these reads
-/// and the client's earlier ones came before its commit timestamp. 0 names nobody.
+/// Identifies a client's reads of the newest version, and increases with time; 0 = no client. With a tag, a prewrite
+/// states that this client's reads up to the tag ended before the commit timestamp was allocated.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReadTag(u64);
+pub(crate) struct ReadTag(pub(crate) u64);
 
 impl ReadTag {
-    pub(crate) fn of(context: Option<&Context>) -> Self {
-        Self(context.map_or(0, |context| context.task_id))
-    }
-
     fn includes(self, other: ReadTag) -> bool {
         other.0 != 0 && self.0.checked_sub(other.0).is_some_and(|later| later < TAGS_OF_A_CLIENT)
     }
 }
 
-/// The keys of one hash.
+/// The reads of the keys with one hash.
 #[derive(Debug, Default)]
 struct Slot {
     reads: Reads,
-    /// The last client that has read the newest version; not a part of `reads`.
+    /// The last read of the newest version. It is kept out of `reads`, so that its own client can exclude it.
     last: (ReadTag, Turn),
 }
 
@@ -69,7 +65,7 @@ struct OfRegion {
     whole: Reads,
     /// Encoded bounds; the oldest first.
     ranges: VecDeque<(Bytes, Bytes, Reads)>,
-    /// How far a change feed, a backup or a standby may have copied it.
+    /// The timestamp up to which a change feed, a backup or a standby may have copied the region.
     copied: Timestamp,
     /// The floors of the prewrites that are decided and not applied yet.
     unapplied: Vec<Weak<Timestamp>>,
@@ -80,15 +76,22 @@ struct OfRegion {
 pub(super) struct ReadTimestamps {
     slots: Box<[Mutex<Slot>]>,
     regions: Mutex<BTreeMap<RegionId, OfRegion>>,
+    /// The timestamp of the latest read of all regions.
+    whole_store: AtomicU64,
 }
 
 impl ReadTimestamps {
     /// A table of at least `slots` slots, of 40 bytes each.
     pub(super) fn new(slots: usize) -> Self {
-        Self { slots: (0..slots.next_power_of_two()).map(|_| Mutex::default()).collect(), regions: Mutex::default() }
+        let slots = (0..slots.next_power_of_two()).map(|_| Mutex::default()).collect();
+        Self { slots, regions: Mutex::default(), whole_store: AtomicU64::new(0) }
     }
 
-    pub(super) fn note_key(&self, key: &[u8], read: Reads, tag: ReadTag) {
+    pub(super) fn record_store(&self, at: Timestamp) {
+        self.whole_store.fetch_max(at.0, Ordering::SeqCst);
+    }
+
+    pub(super) fn record_key(&self, key: &[u8], read: Reads, tag: ReadTag) {
         if failpoint::is_on(IGNORE_KEY_READS) {
             return;
         }
@@ -103,7 +106,7 @@ impl ReadTimestamps {
         }
     }
 
-    pub(super) fn note_range(&self, region: RegionId, range: KeyRange<'_>, read: Reads) {
+    pub(super) fn record_range(&self, region: RegionId, range: KeyRange<'_>, read: Reads) {
         if failpoint::is_on(IGNORE_RANGE_READS) {
             return;
         }
@@ -120,9 +123,8 @@ impl ReadTimestamps {
         ranges.push_back((Bytes::copy_from_slice(range.start), Bytes::copy_from_slice(range.end), read));
     }
 
-    /// Records a read of the whole region whose result is kept elsewhere. Returns how far a view that is taken now may
-    /// be copied: `at`, or the floor of a lock that it may lack.
-    pub(super) fn note_copy(&self, region: RegionId, at: Timestamp) -> Timestamp {
+    /// See [`CommitOrder::record_copy`](super::CommitOrder::record_copy).
+    pub(super) fn record_copy(&self, region: RegionId, at: Timestamp) -> Timestamp {
         let mut regions = self.regions.lock();
         let OfRegion { whole, copied, unapplied, .. } = regions.entry(region).or_default();
         whole.add(Reads::at(at));
@@ -130,7 +132,7 @@ impl ReadTimestamps {
         unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
     }
 
-    /// The floor of new locks: how far the region has been copied, or `at_least`. No copy passes it while it exists.
+    /// The floor of new locks: the region's copied timestamp, or `at_least`. No copy passes a floor until it is dropped.
     pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         let mut regions = self.regions.lock();
         let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();
@@ -146,9 +148,9 @@ impl ReadTimestamps {
         self.regions.lock().get(&region).map_or(Timestamp::ZERO, |of_region| of_region.copied)
     }
 
-    /// The reads of `keys`, except those that `own` includes.
+    /// The latest reads of `keys`, without the reads that the tag `own` covers.
     pub(super) fn of<'k>(&self, region: RegionId, keys: impl Iterator<Item = &'k [u8]>, own: ReadTag) -> Reads {
-        let mut found = Reads::default();
+        let mut found = Reads::at(Timestamp(self.whole_store.load(Ordering::SeqCst)));
         for key in keys {
             let Slot { reads, last: (tag, turn) } = *self.slot(key).lock();
             found.add(reads);
@@ -164,7 +166,6 @@ impl ReadTimestamps {
         found
     }
 
-    /// Forgets regions that have left this store. One that returns has a new leadership.
     pub(super) fn retain(&self, is_here: impl Fn(RegionId) -> bool) {
         let regions: Vec<_> = self.regions.lock().keys().copied().collect();
         for region in regions {
@@ -191,17 +192,17 @@ mod tests {
     const REGION: RegionId = RegionId(1);
 
     #[test]
-    fn a_copy_is_in_the_floor_of_a_lock_or_waits_for_it() {
+    fn a_copy_stops_at_the_floor_of_an_unapplied_lock() {
         let table = ReadTimestamps::new(1);
-        assert_eq!(table.note_copy(REGION, Timestamp(20)), Timestamp(20));
+        assert_eq!(table.record_copy(REGION, Timestamp(20)), Timestamp(20));
         let floors = [10, 25].map(|start_ts| table.hold_copies(REGION, Timestamp(start_ts)));
         assert_eq!(floors.each_ref().map(|floor| floor.0), [20, 25]);
-        assert_eq!(table.note_copy(REGION, Timestamp(30)), Timestamp(20));
+        assert_eq!(table.record_copy(REGION, Timestamp(30)), Timestamp(20));
         drop(floors);
-        assert_eq!(table.note_copy(REGION, Timestamp(30)), Timestamp(30));
+        assert_eq!(table.record_copy(REGION, Timestamp(30)), Timestamp(30));
     }
 
-    /// Against a list of all reads: never too low, and exact while there is room.
+    /// Compares the cache with a list of all reads. The cache is never too low, and is exact until it overflows.
     #[test]
     fn no_read_is_forgotten() {
         for seed in 0..400 {
@@ -216,8 +217,8 @@ mod tests {
                 let read = if random.random() { Reads::at(Timestamp(number)) } else { newest };
                 let reader = if count == 0 && read == newest { tag(&mut random) } else { ReadTag(0) };
                 match count {
-                    0 => table.note_key(&[from], read, reader),
-                    _ => table.note_range(REGION, KeyRange::new(&[from], &[from + count]), read),
+                    0 => table.record_key(&[from], read, reader),
+                    _ => table.record_range(REGION, KeyRange::new(&[from], &[from + count]), read),
                 }
                 all.push((from..from + count.max(1), read, reader));
                 let (key, own, mut expected) = (random.random_range(0..8u8), tag(&mut random), Reads::default());

@@ -1,7 +1,7 @@
-//! The order in which a transaction's two-phase prewrites in one region are answered: that of their decisions.
+//! Makes the two-phase prewrites of one transaction in one region respond in the order of their decisions.
 //!
-//! A client may allocate its commit timestamp once any attempt is answered. So a repeated prewrite must not overtake
-//! the first attempt, which has yet to raise the commit floor.
+//! A client may allocate its commit timestamp after the response to any attempt. So a retry must not overtake the first
+//! attempt, which has yet to raise the commit floor.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +13,15 @@ use tokio::sync::Notify;
 /// The start timestamp of a transaction, and a region.
 type Queue = (Timestamp, RegionId);
 
-/// The prewrites that are decided and not answered.
+/// The prewrites that are decided and have not responded.
 #[derive(Debug, Default)]
 pub(super) struct PrewriteOrder {
-    /// The numbers rise within a queue.
+    /// The queue and the sequence number of each prewrite.
     places: Mutex<BTreeSet<(Queue, u64)>>,
     vacated: Notify,
 }
 
-/// Holds back the later prewrites of its queue until it is dropped.
+/// A prewrite's place in its queue. Later prewrites wait until the place is dropped.
 pub(super) struct Place<'a> {
     order: &'a PrewriteOrder,
     queue: Queue,
@@ -29,7 +29,7 @@ pub(super) struct Place<'a> {
 }
 
 impl PrewriteOrder {
-    /// To be called under the latches of the prewrite.
+    /// Adds a prewrite whose latches are held.
     pub(super) fn enter(&self, start_ts: Timestamp, region: RegionId) -> Place<'_> {
         let (queue, mut places) = ((start_ts, region), self.places.lock());
         let number = last_of(&places, queue).map_or(0, |last| last + 1);
@@ -39,7 +39,7 @@ impl PrewriteOrder {
 }
 
 impl Place<'_> {
-    /// Waits until the earlier prewrites have ended. Each of their steps has a time limit.
+    /// Waits until the earlier prewrites have ended. Each of their steps has a timeout.
     pub(super) async fn until_first(&self) {
         loop {
             let vacated = self.order.vacated.notified();

@@ -1,5 +1,5 @@
-//! Gives a timestamp to a read that has none, without asking the oracle for each. A turn lasts from one of this store's
-//! requests to the oracle until the next; the response to that one is later than everything that began in the turn.
+//! Gives a timestamp to reads of the newest version, without a request to the oracle for each read. A *turn* is the
+//! interval between two such requests of a store. The response to the second is above everything that began before it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nokv_percolator::Timestamp;
 use parking_lot::Mutex;
 
-/// Ended turns that are kept. An older one gets the timestamp of the oldest that is left.
+/// The number of ended turns that are kept. An older turn gets the timestamp of the oldest kept turn.
 const ENDED_MAX: usize = 4_096;
 
 /// The number of a turn.
@@ -15,14 +15,14 @@ const ENDED_MAX: usize = 4_096;
 pub(super) struct Turn(pub(super) u64);
 
 impl Turn {
-    /// Before the first.
+    /// Precedes the first turn.
     pub(super) const NONE: Turn = Turn(0);
 }
 
 /// The turns of one store.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    /// The current turn is the next one.
+    /// The current turn is `last_ended + 1`.
     last_ended: AtomicU64,
     last_used: AtomicU64,
     /// Ascending by turn.
@@ -44,13 +44,13 @@ impl Turns {
         Turn(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Ends the current turn and returns it. To be called before the oracle is asked.
+    /// Ends the current turn and returns it. Call this function before a request to the oracle is sent.
     pub(super) fn end(&self) -> Turn {
         Turn(self.last_ended.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    /// Takes the oracle's response to the request that ended `turn`.
-    pub(super) fn note(&self, turn: Turn, timestamp: Timestamp) {
+    /// Records the oracle's response to the request that ended `turn`.
+    pub(super) fn record(&self, turn: Turn, timestamp: Timestamp) {
         let mut timestamps = self.timestamps.lock();
         if timestamps.back().is_none_or(|(last, _)| *last < turn) {
             if timestamps.len() == ENDED_MAX {
@@ -78,12 +78,12 @@ mod tests {
     fn only_a_request_that_began_after_a_read_gives_it_a_timestamp() {
         let turns = Turns::default();
         let (before, read, _lost, after) = (turns.end(), turns.current(), turns.end(), turns.end());
-        turns.note(before, Timestamp(10));
+        turns.record(before, Timestamp(10));
         assert_eq!(turns.timestamp_after(read), None);
-        turns.note(after, Timestamp(20));
-        turns.note(turns.end(), Timestamp(30));
+        turns.record(after, Timestamp(20));
+        turns.record(turns.end(), Timestamp(30));
         assert_eq!((turns.last_used(), turns.timestamp_after(read)), (read, Some(Timestamp(20))));
-        (0..ENDED_MAX).for_each(|_| turns.note(turns.end(), Timestamp(40)));
+        (0..ENDED_MAX).for_each(|_| turns.record(turns.end(), Timestamp(40)));
         assert_eq!(turns.timestamp_after(read), Some(Timestamp(40)));
     }
 }

@@ -1,0 +1,253 @@
+//! Admission decides whether a region serves a request. Only this module takes read views and builds proposals, and
+//! both require an [`Access`], so a command cannot omit a check.
+//!
+//! ```text
+//!   routing ──► check_before_view ──► view ──► check_after_view ──► command ──► Permit ──► propose
+//! ```
+//!
+//! Routing errors come first, in this order: store, region, leader, epoch, keys, term. The rules are in `rules.rs`.
+//! `reads.rs` adds the checks of a read's timestamp, and `steps.rs` the writes of restores and replication.
+
+pub(crate) mod disk_check;
+mod export;
+mod history;
+mod lost_marks;
+mod reads;
+mod replica;
+mod restored_keys;
+mod rules;
+mod standby;
+mod steps;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use nokv_engine::{Engine, WriteBatch};
+use nokv_percolator::{Key, Timestamp};
+use nokv_proto::metapb::{Region, RegionEpoch};
+use nokv_raftstore::marks::{Instruction, RegionMarks, StandbyMark, StandbyState, Step};
+use nokv_raftstore::{LeaderRegion, Pipelined, Proposal, RegionError, RegionExt as _, RegionView, RequestContext};
+use nokv_transport::RegionId;
+
+use self::disk_check::DiskCheck;
+pub(super) use self::reads::{ReadKeys, write_is_pending};
+pub use self::replica::Leaders;
+pub(super) use self::restored_keys::RestoredKeys;
+pub(super) use self::rules::Access;
+use self::rules::{RegionState, check_after_view, check_before_view};
+use super::budget::Charge;
+use super::{Executor, Rejection, WriteCommand};
+use crate::slow_log::stages;
+
+/// What a store knows about its disk and about the role and the history of its cluster. Clones share that knowledge.
+#[derive(Clone)]
+pub(super) struct Admission {
+    disk_check: Arc<DiskCheck>,
+    history: Arc<history::KnownHistory>,
+    standby: Arc<standby::KnownRole>,
+}
+
+/// The permission to propose to a region, under the term and the epoch that admission has checked.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Permit {
+    region_id: RegionId,
+    term: u64,
+    epoch: RegionEpoch,
+    state: RegionState,
+}
+
+/// What a transactional command has acquired before its latches.
+pub(super) struct AdmittedCommand {
+    pub(super) charge: Charge,
+    /// Set if data was lost since the transaction began.
+    pub(super) lost_keys: Option<Box<RestoredKeys>>,
+}
+
+impl Admission {
+    pub(super) fn new(has_placement: bool) -> Self {
+        let history = Arc::new(history::KnownHistory::new(has_placement));
+        Self { disk_check: Arc::new(DiskCheck::new(has_placement)), history, standby: Arc::default() }
+    }
+
+    /// The state of a region that has `mark`. An open region on a current disk costs no lock.
+    fn state(&self, mark: StandbyMark) -> RegionState {
+        let (disk, lost_mark) = self.disk_check.status(&mark);
+        let mut state = RegionState { disk, mark, lost_mark, resolved_ts: None, is_fenced: None };
+        if mark.state != StandbyState::Open || lost_mark.is_some() {
+            self.standby.complete(&mut state);
+        }
+        state
+    }
+}
+
+impl Permit {
+    /// Checks a second kind of access, which the command turned out to need.
+    pub(super) fn check(&self, access: Access) -> Result<(), Rejection> {
+        check_after_view(&self.state, access)
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    /// Checks that this store leads the region of `context`, and that `keys` are in the region and not being restored.
+    pub(super) fn admit<'k>(
+        &self,
+        context: &RequestContext,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+    ) -> Result<LeaderRegion, RegionError> {
+        let marks = self.raftstore.restore_marks(context.region_id);
+        self.admit_with(context, |region| check_keys(region, marks.as_deref(), keys))
+    }
+
+    /// Like [`Executor::admit`], with the caller's check of the keys.
+    fn admit_with(
+        &self,
+        context: &RequestContext,
+        check_keys: impl FnOnce(&Region) -> Result<(), RegionError>,
+    ) -> Result<LeaderRegion, RegionError> {
+        // The term is checked last.
+        let entered = self.raftstore.enter(&RequestContext { term: 0, ..context.clone() });
+        let admitted = entered.map_err(|elsewhere| self.admission.disk_check.cluster_hold().unwrap_or(elsewhere))?;
+        self.admission.disk_check.admit()?;
+        check_keys(&admitted.region)?;
+        if context.term != 0 && context.term != admitted.term {
+            return Err(RegionError::TermMoved);
+        }
+        Ok(admitted)
+    }
+
+    /// Admits every write of a client, raw or transactional. A new check for all writes belongs here, or in `rules.rs`
+    /// if it depends on the region's state. A write that `adds_data` also needs free disk space and memory.
+    pub(super) async fn admit_write<'k>(
+        &self,
+        context: &RequestContext,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        adds_data: bool,
+        access: Access,
+    ) -> Result<(LeaderRegion, Permit), Rejection> {
+        let admitted = self.admit(context, keys)?;
+        if adds_data {
+            self.raftstore.check_room(&admitted.region, context)?;
+            self.check_memory()?;
+        }
+        let state = self.state_before_view(context, access).await?;
+        let permit =
+            Permit { region_id: context.region_id, term: admitted.term, epoch: admitted.region.epoch(), state };
+        Ok((admitted, permit))
+    }
+
+    /// Admits a transactional command. This function may wait for placement, so it runs before the latches.
+    pub(super) async fn admit_command(
+        &self,
+        context: &RequestContext,
+        command: &impl WriteCommand,
+    ) -> Result<AdmittedCommand, Rejection> {
+        let (keys, access) = (command.keys().map(Key::as_encoded), Access::Command { locks_for: command.locks_for() });
+        let (_, permit) = self.admit_write(context, keys, command.adds_data(), access).await?;
+        let charge = self.budget.charge(command.bytes())?;
+        // Only a transaction that is old, or older than the leadership, can have begun before a loss of data.
+        let is_recent =
+            |start_ts: &Timestamp| self.commit_order.is_recent(&self.raftstore, permit.region_id, *start_ts);
+        let lost_keys = match command.locks_for().filter(|start_ts| !is_recent(start_ts)) {
+            Some(start_ts) if command.changed_keys().next().is_some() => self.lost_keys(&permit, start_ts).await?,
+            _ => None,
+        };
+        Ok(AdmittedCommand { charge, lost_keys })
+    }
+
+    /// Takes a view of the leader for `access`. The view's region contains `keys`.
+    pub(super) async fn view<'k>(
+        &self,
+        context: &RequestContext,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        access: Access,
+    ) -> Result<(RegionView<E::View>, Permit), Rejection> {
+        let view = self.unchecked_view(context, keys).await?;
+        let state = self.admission.state(self.raftstore.standby_mark_of(&view)?);
+        check_after_view(&state, access)?;
+        let permit = Permit { region_id: context.region_id, term: view.term, epoch: view.epoch(), state };
+        Ok((view, permit))
+    }
+
+    /// Takes a view in which the locks on `keys` can be inspected.
+    pub(super) async fn view_of_locks(
+        &self,
+        context: &RequestContext,
+        keys: &[Key],
+    ) -> Result<RegionView<E::View>, Rejection> {
+        Ok(self.view(context, keys.iter().map(Key::as_encoded), Access::Maintain).await?.0)
+    }
+
+    /// The caller must apply [`check_after_view`].
+    async fn unchecked_view<'k>(
+        &self,
+        context: &RequestContext,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+    ) -> Result<RegionView<E::View>, RegionError> {
+        self.admission.disk_check.is_accepted().await?;
+        let view = stages::quorum(pin!(self.raftstore.view(context))).await?;
+        // The region may have been split since the request was admitted.
+        check_keys(&view.region, view.restore_marks()?.as_ref(), keys)?;
+        Ok(view)
+    }
+
+    /// Applies [`check_before_view`]. The first requests after a start wait here for placement's check of the disk.
+    async fn state_before_view(&self, context: &RequestContext, access: Access) -> Result<RegionState, Rejection> {
+        self.admission.disk_check.wait().await;
+        let state = self.admission.state(self.raftstore.standby_mark(context.region_id));
+        check_before_view(&state, access).map_err(|rejection| self.routing_error_or(context, rejection))?;
+        Ok(state)
+    }
+
+    /// A follower's state may be out of date, so its client is sent to the leader instead of being rejected.
+    fn routing_error_or(&self, context: &RequestContext, rejection: Rejection) -> Rejection {
+        self.admit(context, []).err().map_or(rejection, Rejection::from)
+    }
+
+    /// Proposes `batch` before it returns. The future wakes the Raft loop, and resolves when the batch is applied or
+    /// its outcome is unknown. `held` is dropped at that time, even if the future was dropped earlier.
+    pub(super) fn propose(
+        &self,
+        permit: &Permit,
+        mut batch: WriteBatch,
+        held: Box<dyn Send>,
+        pipelined: Option<Box<dyn Pipelined>>,
+    ) -> impl Future<Output = Result<(), RegionError>> + Send + use<'_, E> {
+        let Permit { region_id, term, epoch, state: RegionState { mark, .. } } = *permit;
+        if !mark.is_open() {
+            // Raftstore applies a write to a closed region only if the write names the epoch of the region's mark.
+            let ops = std::mem::replace(&mut batch, Instruction::of_standby(Step::Fenced, mark.epoch, 0).batch());
+            batch.append(&ops);
+        }
+        self.submit(Proposal { region_id, term, epoch, batch, held }, pipelined)
+    }
+
+    fn submit(
+        &self,
+        proposal: Proposal,
+        pipelined: Option<Box<dyn Pipelined>>,
+    ) -> impl Future<Output = Result<(), RegionError>> + Send + use<'_, E> {
+        self.commit_order.record_write(&proposal.batch);
+        let applied = self.raftstore.propose_timed(proposal, pipelined);
+        async move {
+            let applied = stages::quorum(pin!(tokio::time::timeout(self.options.write_wait_max, applied))).await;
+            applied.unwrap_or(Err(RegionError::StaleCommand)).map(stages::written)
+        }
+    }
+
+    /// The result of placement's check of this store's disk.
+    pub(crate) fn old_disk_check(&self) -> &Arc<DiskCheck> {
+        &self.admission.disk_check
+    }
+}
+
+/// Checks that `keys` are in the region, and are not being restored.
+fn check_keys<'k>(
+    region: &Region,
+    marks: Option<&RegionMarks>,
+    keys: impl IntoIterator<Item = &'k [u8]>,
+) -> Result<(), RegionError> {
+    keys.into_iter().try_for_each(|key| {
+        region.check_key(key)?;
+        marks.map_or(Ok(()), |marks| marks.check_key_open(key))
+    })
+}

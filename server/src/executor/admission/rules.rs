@@ -1,0 +1,132 @@
+//! The rules that close a region to a request, as two pure functions of the region's state and the kind of access.
+//! A new reason to reject requests is a field of [`RegionState`], and an arm in one of the two functions.
+
+use nokv_engine::failpoint::{self, STANDBY_ACCEPTS_OLD_TRANSACTIONS, STANDBY_READS_ABOVE_RESOLVED};
+use nokv_percolator::Timestamp;
+use nokv_proto::nokvpb::ReplicationRecord;
+use nokv_raftstore::marks::{StandbyMark, StandbyState};
+
+use super::disk_check::DiskStatus;
+use crate::executor::Rejection;
+use crate::failpoints::READ_WHILE_FENCED;
+
+/// What a request does with a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::executor) enum Access {
+    /// Reads transactional keys at `version`. An export may also read a fenced cluster, to save its data.
+    Read { version: Timestamp, is_export: bool },
+    /// Reads raw keys.
+    RawRead,
+    /// Runs a transactional command. `locks_for` is the start timestamp if the command may take new locks. A switchover
+    /// lets such a command run, so that a retry learns the result of its first attempt, but rejects its effects.
+    Command { locks_for: Option<Timestamp> },
+    /// Writes new data: new locks, raw keys, or a range deletion.
+    Write,
+    /// Runs a step of replication between clusters.
+    Replicate,
+    /// Inspects locks or collects garbage. Every role of a cluster allows this access.
+    Maintain,
+}
+
+/// Everything that decides whether a region serves a request, other than routing and restore marks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RegionState {
+    pub(super) disk: DiskStatus,
+    /// The region's role in replication between clusters.
+    pub(super) mark: StandbyMark,
+    /// The mark that the region would have if its disk had not been replaced by an old copy.
+    pub(super) lost_mark: Option<StandbyMark>,
+    /// On a standby, the highest timestamp that the oracle has returned under this mark. Later versions belong to
+    /// transactions that may have arrived only in part.
+    pub(super) resolved_ts: Option<Timestamp>,
+    /// In a draining region, whether the cause is a fence and not a switchover; `None` until placement has responded.
+    pub(super) is_fenced: Option<bool>,
+}
+
+/// The checks that need no view. A raw write takes no view, so it passes only these checks.
+pub(super) fn check_before_view(state: &RegionState, access: Access) -> Result<(), Rejection> {
+    let is_disk_unchecked = match state.disk {
+        DiskStatus::Held(hold) => return Err(Rejection::OldDisk(hold)),
+        status => status == DiskStatus::Unknown,
+    };
+    let has_lost_standby_mark = state.lost_state() == Some(StandbyState::Standby);
+    match access {
+        Access::Read { .. } if state.precedes_promotion() => Err(Rejection::PrecedesPromotion),
+        Access::Read { .. } if state.limits_reads() && is_disk_unchecked || has_lost_standby_mark => {
+            Err(Rejection::StandbyBehind)
+        }
+        // An old disk must be neither advanced nor promoted.
+        Access::Replicate if is_disk_unchecked => Err(Rejection::StandbyBehind),
+        Access::Write => state.check_open(),
+        Access::Read { .. } | Access::RawRead | Access::Command { .. } | Access::Replicate | Access::Maintain => Ok(()),
+    }
+}
+
+/// The checks of a state that is at least as new as the view. Raftstore checks the mark again when it applies a write.
+pub(super) fn check_after_view(state: &RegionState, access: Access) -> Result<(), Rejection> {
+    let is_standby = state.mark.state == StandbyState::Standby;
+    match access {
+        Access::Read { .. } if state.is_fence_relevant(access) && state.is_fenced != Some(false) => {
+            Err(Rejection::Fenced)
+        }
+        Access::Read { version, .. } if !state.is_resolved(version) => Err(Rejection::RoleChanged),
+        Access::RawRead if is_standby => Err(Rejection::RawKeysOnStandby),
+        Access::Command { .. } if is_standby && !state.mark.is_open() => Err(Rejection::Standby),
+        Access::Command { locks_for: Some(start_ts) } if state.was_opened_after(start_ts) => {
+            Err(Rejection::BeganOnStandby)
+        }
+        Access::Write => state.check_open(),
+        Access::Read { .. } | Access::RawRead | Access::Command { .. } | Access::Replicate | Access::Maintain => Ok(()),
+    }
+}
+
+impl RegionState {
+    /// The mark that the region has, or is about to get back.
+    pub(super) fn due_mark(&self) -> StandbyMark {
+        self.lost_mark.unwrap_or(self.mark)
+    }
+
+    /// True if reads are served only up to the resolved timestamp.
+    pub(super) fn limits_reads(&self) -> bool {
+        self.mark.state == StandbyState::Standby && !failpoint::is_on(STANDBY_READS_ABOVE_RESOLVED)
+    }
+
+    /// False if a read at `version` could see a part of a transaction.
+    pub(super) fn is_resolved(&self, version: Timestamp) -> bool {
+        !self.limits_reads() || Some(version) <= self.resolved_ts
+    }
+
+    /// True if a fence would reject `access`. A switchover sets the same mark as a fence, but reads continue.
+    pub(super) fn is_fence_relevant(&self, access: Access) -> bool {
+        matches!(access, Access::Read { is_export: false, .. })
+            && self.due_mark().state == StandbyState::Draining
+            && !failpoint::is_on(READ_WHILE_FENCED)
+    }
+
+    /// The state of the lost mark, if that state closes the region. A region opens only when its mark is applied.
+    fn lost_state(&self) -> Option<StandbyState> {
+        self.lost_mark.map(|due| due.state).filter(|state| *state != StandbyState::Open)
+    }
+
+    /// True if the region has gone back to before its promotion. It may contain parts of transactions, and its resolved
+    /// timestamp is lost. A promotion in progress skips no epoch, so it does not match.
+    fn precedes_promotion(&self) -> bool {
+        let is_lost = |due: StandbyMark| due.epoch - self.mark.epoch >= ReplicationRecord::EPOCHS_OF_LOSS;
+        self.mark.state == StandbyState::Standby && self.lost_mark.is_some_and(is_lost)
+    }
+
+    fn was_opened_after(&self, start_ts: Timestamp) -> bool {
+        self.mark.opened_at != 0
+            && start_ts.0 <= self.mark.opened_at
+            && !failpoint::is_on(STANDBY_ACCEPTS_OLD_TRANSACTIONS)
+    }
+
+    fn check_open(&self) -> Result<(), Rejection> {
+        let mark = StandbyMark { state: self.lost_state().unwrap_or(self.mark.state), ..self.mark };
+        match mark.state {
+            _ if mark.is_open() => Ok(()),
+            StandbyState::Draining => Err(Rejection::Draining),
+            _ => Err(Rejection::Standby),
+        }
+    }
+}

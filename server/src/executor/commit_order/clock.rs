@@ -1,0 +1,284 @@
+//! A store's estimate of the cluster's clock, and the waits for timestamps that the clock has not reached.
+//!
+//! A read in the future would push chosen commit timestamps into the future, where later transactions cannot see them.
+//! So a read that is slightly ahead waits for the clock, and a read that is further ahead is rejected.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use nokv_engine::Engine;
+use nokv_engine::failpoint::{self, SERVE_FUTURE_READS};
+use nokv_percolator::{KeyError, Reply, Timestamp};
+use nokv_raftstore::{Leadership, Raftstore, RegionError};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::oracle::BACKOFF;
+use super::{CommitOrder, OracleRequest, WRITE_AHEAD_MAX_MS};
+
+/// A read waits if it is at most this far ahead, which tolerates programs whose clock is slightly fast.
+const READ_AHEAD_MAX_MS: u64 = 100;
+/// While the oracle does not respond, a read is rejected only if it is this far ahead of the estimate.
+const READ_AHEAD_WITHOUT_ORACLE_MS: u64 = 10_000;
+/// The oracle is retried for this long before that rejection. Clients do not retry it, and the clock may have jumped.
+const RETRY_MAX: Duration = Duration::from_millis(800);
+/// While the oracle does not respond, a write is rejected only if it is this far ahead of this store's own clocks.
+const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
+/// The longest that the response to a commit waits for the clock. Clients time out much earlier.
+const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The oracle's clock may drift behind this machine's clock by one part in this number.
+const DRIFT_DIVISOR: i64 = 2_000;
+/// An oracle that is ahead of its own wall clock slows down by one part in this number.
+const SLOWDOWN_DIVISOR: u32 = 8;
+/// No other oracle can take over within this time after a response, so the clock is certain to advance.
+const CERTAIN_FOR: Duration = Duration::from_millis(50);
+/// The offset before the first response.
+const UNKNOWN: i64 = i64::MIN;
+
+/// The oracle's clock, estimated from its last response and the time since then. The resolved-timestamp worker
+/// refreshes the estimate every second, in case an oracle with a slower clock takes over.
+#[derive(Debug)]
+pub(in crate::executor) struct ClusterClock {
+    began: Instant,
+    /// The estimate minus the time since `began`, in microseconds.
+    offset_us: AtomicI64,
+    /// A request has used the estimate since the last refresh.
+    in_use: AtomicBool,
+    /// The newest timestamp that the oracle has returned to this store, and the time of that response.
+    newest: Mutex<(Timestamp, Instant)>,
+    /// The duration of the last write with a chosen commit timestamp, in microseconds.
+    write_us: AtomicU64,
+}
+
+impl ClusterClock {
+    pub(super) fn new() -> Self {
+        let began = Instant::now();
+        Self {
+            began,
+            offset_us: AtomicI64::new(UNKNOWN),
+            in_use: AtomicBool::new(false),
+            newest: Mutex::new((Timestamp::ZERO, began)),
+            write_us: AtomicU64::new(0),
+        }
+    }
+
+    /// Records the response to a request that was sent at `sent_at`.
+    pub(super) fn observe(&self, allocated: Timestamp, sent_at: Instant) {
+        let now = Instant::now();
+        {
+            let mut newest = self.newest.lock();
+            *newest = (*newest).max((allocated, now));
+        }
+        let allocated_us = physical_us(allocated);
+        let offset_us = allocated_us - self.elapsed_us(now);
+        // If the estimate was already a millisecond ahead of the response when the request was sent, then another
+        // oracle has taken over or the clock was set back.
+        if self.estimate_us(sent_at).is_some_and(|estimate_us| estimate_us >= allocated_us + 1_000) {
+            self.offset_us.store(offset_us, Ordering::Relaxed);
+        } else {
+            self.offset_us.fetch_max(offset_us, Ordering::Relaxed);
+        }
+    }
+
+    /// True if the estimate has reached the millisecond of `version`.
+    pub(in crate::executor) fn has_reached(&self, version: Timestamp) -> bool {
+        if !self.in_use.load(Ordering::Relaxed) {
+            self.in_use.store(true, Ordering::Relaxed);
+        }
+        self.estimate_us(Instant::now()).is_some_and(|us| physical_us(version) <= us)
+    }
+
+    /// True if every timestamp that is allocated at `then` or later is guaranteed to be at least `ts`.
+    pub(in crate::executor) fn has_passed(&self, ts: Timestamp, then: Instant) -> bool {
+        let (newest, at) = *self.newest.lock();
+        let elapsed = then.saturating_duration_since(at);
+        let advanced_ms = u64::try_from((elapsed - elapsed / SLOWDOWN_DIVISOR).as_millis()).unwrap_or(0);
+        ts <= newest || elapsed <= CERTAIN_FOR && ts.physical_ms() < newest.physical_ms() + advanced_ms
+    }
+
+    /// The estimate, rounded down to a millisecond; `None` before the first response.
+    pub(super) fn now(&self) -> Option<Timestamp> {
+        let us = u64::try_from(self.estimate_us(Instant::now())?).ok()?;
+        Some(Timestamp::compose(us / 1_000, 0))
+    }
+
+    /// True if a request has used the estimate since the last call.
+    pub(super) fn was_in_use(&self) -> bool {
+        self.in_use.swap(false, Ordering::Relaxed)
+    }
+
+    fn estimate_us(&self, then: Instant) -> Option<i64> {
+        let offset_us = self.offset_us.load(Ordering::Relaxed);
+        (offset_us != UNKNOWN).then(|| offset_us + self.elapsed_us(then))
+    }
+
+    /// The least time by which the oracle's clock has advanced since `began`.
+    fn elapsed_us(&self, now: Instant) -> i64 {
+        let elapsed = i64::try_from(now.saturating_duration_since(self.began).as_micros()).unwrap_or(i64::MAX);
+        elapsed - elapsed / DRIFT_DIVISOR
+    }
+}
+
+fn physical_us(timestamp: Timestamp) -> i64 {
+    i64::try_from(timestamp.physical_ms().saturating_mul(1_000)).unwrap_or(i64::MAX)
+}
+
+impl CommitOrder {
+    /// Waits if a read at `version` is slightly ahead of the clock, and rejects the read if it is further ahead. Call
+    /// this function before the read is recorded. While the oracle is unavailable, reads within ten seconds pass.
+    pub(in crate::executor) async fn wait_for_clock(&self, version: Timestamp) -> Reply<()> {
+        let is_known = version == Timestamp::MAX || version <= self.max_ts() || failpoint::is_on(SERVE_FUTURE_READS);
+        if is_known || self.clock().has_reached(version) {
+            return Ok(());
+        }
+        // The box keeps this rare path out of the future of every read.
+        Box::pin(self.await_clock(version)).await
+    }
+
+    /// The part of [`CommitOrder::wait_for_clock`] that calls the oracle.
+    pub(super) async fn await_clock(&self, version: Timestamp) -> Reply<()> {
+        let began = Instant::now();
+        loop {
+            let Some(newest) = self.allocate().await else {
+                let is_far_ahead = |now: &Timestamp| version > now.later(READ_AHEAD_WITHOUT_ORACLE_MS);
+                let Some(newest) = self.clock().now().filter(is_far_ahead) else { return Ok(()) };
+                if began.elapsed() >= RETRY_MAX {
+                    return Err(KeyError::NotGivenOut { ts: version, newest });
+                }
+                sleep(BACKOFF / 4).await;
+                continue;
+            };
+            if version <= newest || self.clock().has_reached(version) {
+                return Ok(());
+            }
+            let ahead_ms = version.physical_ms().saturating_sub(newest.physical_ms());
+            if ahead_ms > READ_AHEAD_MAX_MS {
+                return Err(KeyError::NotGivenOut { ts: version, newest });
+            }
+            sleep(Duration::from_millis(ahead_ms.max(1))).await;
+        }
+    }
+
+    /// Rejects the timestamp of a write if it is far ahead of a new timestamp, or else of this store's own clocks.
+    pub(super) async fn check_against_oracle(&self, ts: Timestamp, wall_clock_ms: u64) -> Reply<()> {
+        let own = || self.clock().now().unwrap_or_default().max(Timestamp::compose(wall_clock_ms, 0));
+        let (newest, allowed_ms) = match self.allocate().await {
+            Some(newest) => (newest, WRITE_AHEAD_MAX_MS),
+            None => (own(), WRITE_AHEAD_WITHOUT_ORACLE_MS),
+        };
+        if ts > newest.later(allowed_ms) { Err(KeyError::NotGivenOut { ts, newest }) } else { Ok(()) }
+    }
+
+    /// Waits for the clock if `ts` is slightly ahead, but only while the oracle responds.
+    pub(super) async fn try_to_reach(&self, ts: Timestamp) {
+        while !self.clock().has_reached(ts)
+            && let Some(newest) = self.allocate().await
+            && let ahead_ms @ 1..=WRITE_AHEAD_MAX_MS = ts.physical_ms().saturating_sub(newest.physical_ms())
+        {
+            sleep(Duration::from_millis(ahead_ms)).await;
+        }
+    }
+
+    /// Waits until a write is `applied`, and overlaps that wait with the requests to the oracle that follow from it.
+    ///
+    /// If the store has chosen a commit timestamp, the oracle must pass it before the client learns of the commit.
+    /// Otherwise `unsynced` is a leadership without a timestamp, whose later commands need fewer lookups with one.
+    pub(in crate::executor) async fn await_applied<E: Engine>(
+        &self,
+        (raftstore, unsynced): (&Raftstore<E>, Option<Leadership>),
+        chosen_ts: Timestamp,
+        applied: impl Future<Output = Result<(), RegionError>>,
+    ) -> Result<(), RegionError> {
+        if chosen_ts.is_zero() || failpoint::is_on(SERVE_FUTURE_READS) {
+            let Some(leadership) = unsynced.filter(|_| self.has_oracle()) else { return applied.await };
+            return during(applied, Box::pin(self.fetch(raftstore, leadership, OracleRequest::LeaderTs))).await;
+        }
+        let (clock, began) = (self.clock(), Instant::now());
+        let expected_end = began + Duration::from_micros(clock.write_us.load(Ordering::Relaxed));
+        if clock.has_passed(chosen_ts, expected_end) {
+            applied.await?;
+        } else {
+            during(applied, self.allocate()).await?;
+        }
+        clock.write_us.store(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.wait_until_passed(chosen_ts).await
+    }
+
+    /// Waits until every later timestamp is at least `ts`. The estimate does not count, because an oracle that is
+    /// unavailable may return with an earlier clock.
+    ///
+    /// # Errors
+    /// [`RegionError::StaleCommand`] after a timeout. A commit is not undone.
+    pub(in crate::executor) async fn wait_until_passed(&self, ts: Timestamp) -> Result<(), RegionError> {
+        let began = Instant::now();
+        while !ts.is_zero() && self.has_oracle() && !self.clock().has_passed(ts, Instant::now()) {
+            if began.elapsed() > COMMIT_WAIT_MAX {
+                return Err(RegionError::StaleCommand);
+            }
+            match self.allocate().await {
+                Some(newest) if ts <= newest => {}
+                Some(newest) => {
+                    let ahead_ms = ts.physical_ms().saturating_sub(newest.physical_ms());
+                    sleep(Duration::from_millis(ahead_ms.max(1)).min(COMMIT_WAIT_MAX)).await;
+                }
+                None => sleep(BACKOFF / 4).await,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Runs `side` while `main` is pending, and returns the output of `main`.
+async fn during<T>(main: impl Future<Output = T>, side: impl Future) -> T {
+    match select(pin!(side), pin!(main)).await {
+        Either::Left((_, main)) => main.await,
+        Either::Right((output, _)) => output,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn the_estimate_advances_from_the_last_allocated_timestamp() {
+        let clock = ClusterClock::new();
+        assert!(!clock.has_reached(Timestamp(1)), "nothing is known");
+        clock.observe(Timestamp::compose(5_000, 7), Instant::now());
+        assert!(clock.has_reached(Timestamp::compose(5_000, 90)));
+        assert!(!clock.has_reached(Timestamp::compose(5_001, 0)));
+        sleep(1_000 * MS).await;
+        assert!(clock.has_reached(Timestamp::compose(5_999, 0)), "it goes on");
+        assert!(!clock.has_reached(Timestamp::compose(6_000, 0)), "though it may be a little slower");
+        let asked = Instant::now();
+        sleep(300 * MS).await;
+        clock.observe(Timestamp::compose(6_000, 0), asked);
+        assert!(clock.has_reached(Timestamp::compose(6_299, 0)), "an answer that took long makes it no slower");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_guarantee_extends_past_the_last_timestamp_only_briefly() {
+        let clock = ClusterClock::new();
+        clock.observe(Timestamp::compose(5_000, 7), Instant::now());
+        let passed = |ms, logical| clock.has_passed(Timestamp::compose(ms, logical), Instant::now());
+        assert!(passed(5_000, 7) && !passed(5_000, 8));
+        sleep(16 * MS).await;
+        assert!(passed(5_013, 9) && !passed(5_014, 0), "it may go at seven eighths of its pace");
+        sleep(50 * MS).await;
+        assert!(!passed(5_000, 8) && passed(5_000, 7), "another may have taken over, and be behind");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_estimate_falls_back_to_a_new_oracle_that_is_behind() {
+        let clock = ClusterClock::new();
+        clock.observe(Timestamp::compose(5_000, 0), Instant::now());
+        sleep(2_000 * MS).await;
+        assert!(clock.has_reached(Timestamp::compose(6_500, 0)));
+        clock.observe(Timestamp::compose(6_000, 3), Instant::now());
+        assert!(!clock.has_reached(Timestamp::compose(6_500, 0)));
+    }
+}

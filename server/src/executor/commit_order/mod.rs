@@ -1,0 +1,339 @@
+//! The one owner of commit order: no transaction commits at or below a timestamp at which one of its keys was read or
+//! copied. See `docs/design/commit-order.md`. Only this module calls the timestamp oracle.
+//!
+//! | caller | calls |
+//! | --- | --- |
+//! | a read, before its view | `wait_for_clock`, then `record_read` or `record_scan` |
+//! | a change feed or a backup | `record_copy` |
+//! | a one-phase or async prewrite | `announce`, `missing_for_choice` and `fetch` |
+//! | a two-phase prewrite | `floor_on_arrival`, `record_locks` and `finish_prewrite` |
+//! | a caller that brings its commit timestamp | `min_commit_ts` after the prewrite, or `commit_at_least` |
+//! | a commit at a given timestamp | `check_commit` |
+//!
+//! Invariant: no function that waits for the oracle runs under the latch of a key. A command that finds a timestamp
+//! missing under its latches returns an [`OracleRequest`]. It then releases the latches, fetches, and starts again.
+
+mod chosen_commit;
+mod clock;
+mod floors;
+mod later_commit;
+mod oracle;
+mod prewrite_order;
+mod read_timestamps;
+mod turns;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_client::TimestampOracle;
+use nokv_client::failpoints::VALIDATE_WITHOUT_TIMESTAMP;
+use nokv_engine::{Engine, KeyRange, WriteBatch, failpoint};
+use nokv_percolator::{
+    Blocked, InMemoryLocks, KeyError, KnownRecords, LockInfo, NewestRecords, Prewrite, ReadPoint, Reply, Timestamp,
+};
+use nokv_raftstore::{Leadership, Raftstore, RequestContext};
+use nokv_transport::RegionId;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+pub(super) use self::chosen_commit::OracleRequest;
+use self::clock::ClusterClock;
+use self::floors::CommitFloors;
+pub(crate) use self::floors::CommitRejection;
+pub(super) use self::floors::PendingFloor;
+pub(crate) use self::later_commit::NotCommitted;
+use self::oracle::{BACKOFF, Oracle};
+pub(crate) use self::read_timestamps::ReadTag;
+use self::read_timestamps::{ReadTimestamps, Reads};
+use super::commit_failpoints::{IGNORE_NEWEST_READS, INHERIT_ANY_BOUND};
+use super::{Executor, ExecutorOptions};
+
+/// The limit on how far the timestamp of a write may be ahead of the clock. Its keys are blocked until that time.
+const WRITE_AHEAD_MAX_MS: u64 = 5_000;
+/// A transaction below this age is recent; see [`CommitOrder::is_recent`].
+const RECENT_MS: u64 = 1_000;
+
+/// The reads, copies and in-memory locks of one store, and its oracle. Clones share all of them.
+#[derive(Clone)]
+pub(super) struct CommitOrder {
+    oracle: Arc<Oracle>,
+    /// The last leadership of each region for which a timestamp was allocated.
+    leader_timestamps: Arc<Mutex<BTreeMap<RegionId, (Leadership, LeaderTs)>>>,
+    /// Also holds `max_ts`, the highest timestamp of any read on this store.
+    in_memory_locks: InMemoryLocks,
+    reads: Arc<ReadTimestamps>,
+    newest_records: Arc<NewestRecords>,
+    floors: Arc<CommitFloors>,
+    /// See [`ExecutorOptions::ahead_of_clock_max`].
+    ahead_of_clock_max: Duration,
+    /// See [`Executor::with_later_commits`].
+    allows_later_commits: bool,
+}
+
+/// A timestamp that was allocated after a leadership began. All reads under earlier leaders are at or below it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaderTs {
+    pub(super) timestamp: Timestamp,
+    allocated_at: Instant,
+    /// See [`Leadership::origin`].
+    origin: Leadership,
+    /// The first timestamp that was allocated since the origin began. The records of other leaders are at or below it.
+    since_origin: Timestamp,
+}
+
+impl CommitOrder {
+    pub(super) fn new(options: &ExecutorOptions) -> Self {
+        Self {
+            oracle: Arc::new(Oracle::new(None)),
+            leader_timestamps: Arc::default(),
+            in_memory_locks: InMemoryLocks::default(),
+            reads: Arc::new(ReadTimestamps::new(options.latch_slots)),
+            newest_records: Arc::new(NewestRecords::new(options.latch_slots)),
+            floors: Arc::default(),
+            ahead_of_clock_max: options.ahead_of_clock_max,
+            allows_later_commits: false,
+        }
+    }
+
+    pub(super) fn with_oracle(self, source: Arc<dyn TimestampOracle>) -> Self {
+        Self { oracle: Arc::new(Oracle::new(Some(source))), leader_timestamps: Arc::default(), ..self }
+    }
+
+    /// True if the store has an oracle, whether or not the oracle responds.
+    pub(super) fn has_oracle(&self) -> bool {
+        self.oracle.source.is_some()
+    }
+
+    /// True if `ts` can be compared with the timestamps that this store allocates. A program's own counter cannot.
+    pub(super) fn is_cluster_ts(&self, ts: Timestamp) -> bool {
+        self.has_oracle() && !ts.is_counter()
+    }
+
+    /// Allocates a timestamp. Returns `None` if the oracle does not respond, or has failed a moment ago.
+    pub(super) async fn allocate(&self) -> Option<Timestamp> {
+        self.oracle.allocate(1).await
+    }
+
+    /// Like [`CommitOrder::allocate`], but neither obeys nor starts the backoff after a failure.
+    pub(super) async fn allocate_despite_backoff(&self) -> Option<Timestamp> {
+        self.oracle.request(1).await
+    }
+
+    /// See [`TimestampOracle::history`].
+    pub(super) fn history(&self) -> u64 {
+        self.oracle.source.as_ref().map_or(0, |source| source.history())
+    }
+
+    /// The highest timestamp of any read on this store.
+    pub(super) fn max_ts(&self) -> Timestamp {
+        self.in_memory_locks.max_ts()
+    }
+
+    /// Makes the store choose later commit timestamps above `ts`, which the oracle has passed.
+    pub(super) fn raise_max_ts(&self, ts: Timestamp) {
+        self.in_memory_locks.raise(ts);
+    }
+
+    /// This store's estimate of the cluster's clock.
+    pub(super) fn clock(&self) -> &ClusterClock {
+        &self.oracle.clock
+    }
+
+    /// Records a read of encoded keys. Returns the in-memory locks that the read must wait for before its view.
+    pub(super) fn record_read<'k, K: Iterator<Item = &'k [u8]>>(
+        &self,
+        keys: impl Fn() -> K,
+        read: &ReadPoint,
+        tag: ReadTag,
+    ) -> nokv_percolator::Result<Vec<Blocked>> {
+        let reads = self.reads_at(read.version);
+        keys().for_each(|key| self.reads.record_key(key, reads, tag));
+        self.in_memory_locks.before_get(read, keys())
+    }
+
+    /// Like [`CommitOrder::record_read`], for a range within `region`.
+    pub(super) fn record_scan(
+        &self,
+        region: RegionId,
+        range: KeyRange<'_>,
+        read: &ReadPoint,
+    ) -> nokv_percolator::Result<Vec<Blocked>> {
+        self.record_range_change(region, range, read.version);
+        self.in_memory_locks.before_scan(read, range)
+    }
+
+    /// Like [`CommitOrder::record_read`], for all keys of the store.
+    pub(super) fn record_store_scan(&self, version: Timestamp) -> nokv_percolator::Result<Vec<Blocked>> {
+        self.reads.record_store(version);
+        self.begin_copy(version)
+    }
+
+    /// Records a read by a command that takes latches. Its latches order it with the in-memory locks.
+    pub(super) async fn record_latched_read(&self, keys: impl Iterator<Item = &[u8]>, version: Timestamp) -> Reply<()> {
+        self.wait_for_clock(version).await?;
+        self.in_memory_locks.raise(version);
+        let reads = self.reads_at(version);
+        keys.for_each(|key| self.reads.record_key(key, reads, ReadTag::default()));
+        Ok(())
+    }
+
+    /// Makes all later commits in `range` commit above `at`, the timestamp of a range deletion or a restore.
+    pub(super) fn record_range_change(&self, region: RegionId, range: KeyRange<'_>, at: Timestamp) {
+        self.reads.record_range(region, range, self.reads_at(at));
+        self.in_memory_locks.raise(at);
+    }
+
+    /// Begins to copy any regions at `version`. Returns the in-memory locks to wait for before `record_copy`.
+    pub(super) fn begin_copy(&self, version: Timestamp) -> nokv_percolator::Result<Vec<Blocked>> {
+        self.in_memory_locks.before_scan(&ReadPoint::snapshot(version), KeyRange::ALL)
+    }
+
+    /// Records a read of a whole region whose result is kept elsewhere. Returns the timestamp up to which a view that
+    /// is taken now is complete: `at`, or less if a prewrite is not applied yet.
+    pub(super) fn record_copy(&self, region: RegionId, at: Timestamp) -> Timestamp {
+        self.reads.record_copy(region, at)
+    }
+
+    /// Records the commit and rollback records of a batch that is about to be proposed.
+    pub(super) fn record_write(&self, batch: &WriteBatch) {
+        self.newest_records.note(batch);
+    }
+
+    /// Forgets the reads of regions that have left this store. A region that returns has a new leadership.
+    pub(super) fn retain(&self, is_here: impl Fn(RegionId) -> bool) {
+        self.reads.retain(is_here);
+    }
+
+    fn reads_at(&self, version: Timestamp) -> Reads {
+        match version {
+            Timestamp::MAX if [IGNORE_NEWEST_READS, VALIDATE_WITHOUT_TIMESTAMP].into_iter().any(failpoint::is_on) => {
+                Reads::default()
+            }
+            Timestamp::MAX => Reads { turn: self.oracle.turns.current(), ..Reads::default() },
+            at => Reads::at(at),
+        }
+    }
+
+    /// The timestamp of `leadership`; `None` while the reads of earlier leaders are unknown.
+    pub(super) fn leader_ts(&self, leadership: Leadership) -> Option<LeaderTs> {
+        let known = self.leader_timestamps.lock();
+        known.get(&leadership.region).filter(|(known, _)| *known == leadership).map(|(_, leader_ts)| *leader_ts)
+    }
+
+    /// Records a timestamp that was requested after `leadership` began. The first timestamp is the lowest, and stays.
+    fn record_leader_ts<E: Engine>(&self, raftstore: &Raftstore<E>, leadership: Leadership, timestamp: Timestamp) {
+        self.in_memory_locks.raise(timestamp);
+        let origin = leadership.origin(raftstore);
+        let mut known = self.leader_timestamps.lock();
+        if known.get(&leadership.region).is_none_or(|(known, _)| *known != leadership) {
+            let mut earlier = [origin.region, leadership.region].into_iter().filter_map(|region| known.get(&region));
+            let continued = earlier.find(|(_, it)| it.origin == origin || failpoint::is_on(INHERIT_ANY_BOUND));
+            let since_origin = continued.map_or(timestamp, |(_, it)| it.since_origin);
+            let leader_ts = LeaderTs { timestamp, allocated_at: Instant::now(), origin, since_origin };
+            known.insert(leadership.region, (leadership, leader_ts));
+        }
+    }
+
+    /// True if this store has led `region` since before `start_ts`.
+    pub(super) fn has_led_since<E: Engine>(&self, raftstore: &Raftstore<E>, region: RegionId, ts: Timestamp) -> bool {
+        Leadership::here(raftstore, region).and_then(|it| self.leader_ts(it)).is_some_and(|it| it.timestamp <= ts)
+    }
+
+    /// True if `start_ts` is less than a second old, and this store has led `region` since then.
+    pub(super) fn is_recent<E: Engine>(&self, raftstore: &Raftstore<E>, region: RegionId, start_ts: Timestamp) -> bool {
+        self.clock().now().is_some_and(|now| now <= start_ts.later(RECENT_MS))
+            && self.has_led_since(raftstore, region, start_ts)
+    }
+
+    /// The records that a command need not look up. Records of other leaders precede the leadership's timestamp, and
+    /// this store has recorded its own.
+    pub(super) fn known_records(&self, leader_ts: Option<LeaderTs>) -> KnownRecords<'_> {
+        let Some(LeaderTs { timestamp, allocated_at, since_origin, .. }) = leader_ts else { return KnownRecords::NONE };
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let ahead_ms = ms(self.ahead_of_clock_max);
+        let now = timestamp.later(ms(allocated_at.elapsed()) + 1);
+        self.newest_records.known(since_origin.later(ahead_ms), now.later(ahead_ms))
+    }
+}
+
+impl<E: Engine> Executor<E> {
+    /// Waits for the in-memory locks that block a read. The error is a lock that is still held at the deadline.
+    pub(super) async fn wait_for_locks(&self, blocked: Vec<Blocked>) -> Result<(), Box<LockInfo>> {
+        if blocked.is_empty() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + self.options.in_memory_lock_wait_max;
+        // The box keeps the timer out of the future of every read.
+        Box::pin(async move {
+            for Blocked { lock, gone } in blocked {
+                let _released = timeout_at(deadline, gone).await.map_err(|_| lock)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Rejects a write whose timestamp is far ahead of the cluster's clock.
+    pub(super) async fn check_not_ahead(&self, context: &RequestContext, ts: Timestamp) -> Reply<()> {
+        let order = &self.commit_order;
+        let earliest = Timestamp::compose(ts.physical_ms().saturating_sub(WRITE_AHEAD_MAX_MS), 0);
+        let is_plausible =
+            earliest <= order.max_ts() || !order.is_cluster_ts(ts) || order.clock().has_reached(earliest);
+        // A standby's timestamps lag, and admission has a better reason to reject the write.
+        if is_plausible || !self.is_open(context.region_id) {
+            return Ok(());
+        }
+        Box::pin(order.check_against_oracle(ts, (self.wall_clock_ms)())).await
+    }
+
+    /// Rejects a prewrite with timestamps in the future, and records its checks that keys are absent as reads.
+    pub(super) async fn check_prewrite(&self, context: &RequestContext, command: &Prewrite) -> Result<(), KeyError> {
+        self.check_not_ahead(context, command.start_ts.max(command.for_update_ts)).await?;
+        if command.mutations.iter().any(|mutation| mutation.op.wants_absence()) {
+            self.commit_order.record_latched_read(command.keys().map(|key| key.as_encoded()), command.start_ts).await?;
+        }
+        Ok(())
+    }
+
+    /// Allocates a timestamp, if the oracle responds.
+    pub(crate) async fn new_timestamp(&self) -> Option<Timestamp> {
+        self.commit_order.allocate().await
+    }
+
+    /// Gives a timestamp to all earlier reads of the newest version, so that they delay no commit timestamp that is
+    /// allocated afterwards.
+    pub(crate) async fn timestamp_reads(&self) {
+        let oracle = &self.commit_order.oracle;
+        oracle.timestamp_after(oracle.turns.last_used()).await;
+    }
+
+    /// Refreshes this store's estimate of the cluster's clock, if a request has used the estimate or has read the
+    /// newest version since the last call.
+    pub async fn look_at_clock(&self) {
+        if self.commit_order.clock().was_in_use() {
+            self.commit_order.allocate().await;
+        }
+        self.timestamp_reads().await;
+    }
+
+    /// Allocates the timestamp of each leadership as soon as the leadership begins. A timestamp that waited for the
+    /// first write would be above the commit timestamp which that write brings. Returns if there is no oracle.
+    pub(crate) async fn timestamp_leaderships(&self) {
+        let (order, raftstore) = (&self.commit_order, &self.raftstore);
+        while order.has_oracle() {
+            let regions = raftstore.new_leaders().await.into_iter();
+            let led = regions.filter_map(|region| Leadership::here(raftstore, region));
+            let new: Vec<_> = led.filter(|leadership| order.leader_ts(*leadership).is_none()).collect();
+            // A standby's timestamps say nothing about its clock, and a standby accepts no writes.
+            let open = || new.iter().filter(|leadership| self.is_open(leadership.region));
+            while open().next().is_some() {
+                if let Some(now) = order.allocate_despite_backoff().await {
+                    open().for_each(|leadership| order.record_leader_ts(raftstore, *leadership, now));
+                    break;
+                }
+                sleep(BACKOFF).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! A store's requests to the timestamp oracle. Each response updates the estimate of the cluster's clock, and gives a
+//! timestamp to the earlier reads of the newest version. After a failure, requests back off instead of waiting.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nokv_client::TimestampOracle;
+use nokv_percolator::Timestamp;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::clock::ClusterClock;
+use super::turns::{Turn, Turns};
+
+/// The timeout of a request. A prewrite then falls back to two-phase commit.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// The backoff after a failure. It is short, because new leaders meanwhile reject clients that cannot fall back.
+pub(super) const BACKOFF: Duration = Duration::from_millis(100);
+
+pub(super) struct Oracle {
+    /// `None` if the clients bring all timestamps.
+    pub(super) source: Option<Arc<dyn TimestampOracle>>,
+    /// The end of the backoff, if the last request has failed.
+    retry_at: Mutex<Option<Instant>>,
+    pub(super) clock: ClusterClock,
+    pub(super) turns: Turns,
+}
+
+impl Oracle {
+    pub(super) fn new(source: Option<Arc<dyn TimestampOracle>>) -> Self {
+        Self { source, retry_at: Mutex::default(), clock: ClusterClock::new(), turns: Turns::default() }
+    }
+
+    /// True if the last request has failed.
+    pub(super) fn is_unavailable(&self) -> bool {
+        self.retry_at.lock().is_some()
+    }
+
+    /// Allocates `count` timestamps and returns the last. Returns `None` on a failure, and during the backoff.
+    pub(super) async fn allocate(&self, count: u32) -> Option<Timestamp> {
+        self.source.as_ref()?;
+        let now = Instant::now();
+        if let Some(retry_at) = self.retry_at.lock().as_mut() {
+            if now < *retry_at {
+                return None;
+            }
+            // Only one caller at a time probes an oracle that has failed.
+            *retry_at = now + REQUEST_TIMEOUT;
+        }
+        let last = self.request(count).await;
+        *self.retry_at.lock() = last.is_none().then(|| Instant::now() + BACKOFF);
+        last
+    }
+
+    /// Like [`Oracle::allocate`], but neither obeys nor starts the backoff.
+    pub(super) async fn request(&self, count: u32) -> Option<Timestamp> {
+        let (source, sent_at, turn) = (self.source.as_ref()?, Instant::now(), self.turns.end());
+        let first = timeout(REQUEST_TIMEOUT, source.timestamps(count)).await.ok()?.ok()?;
+        let last = Timestamp(first.0 + u64::from(count - 1));
+        self.clock.observe(last, sent_at);
+        self.turns.record(turn, first);
+        Some(last)
+    }
+
+    /// A timestamp that was allocated after `turn`. Sends a request only if no such timestamp is known yet.
+    pub(super) async fn timestamp_after(&self, turn: Turn) -> Option<Timestamp> {
+        match self.turns.timestamp_after(turn) {
+            None => Box::pin(self.allocate(1)).await,
+            known => known,
+        }
+    }
+}

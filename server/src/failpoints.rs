@@ -14,3 +14,6 @@ pub const READ_WHILE_FENCED: &str = "histories: serve reads while fenced";
 
 /// NoKV's Go client is sent to a leader that is not among the peers that it knows.
 pub const NAME_UNKNOWN_LEADER: &str = "name a leader that the Go client lacks";
+
+/// A store that cannot reach placement keeps its leaders.
+pub const LEAD_WITHOUT_PLACEMENT: &str = "lead without a link to placement";

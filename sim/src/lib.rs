@@ -42,6 +42,7 @@
 //! - A new planted bug is a failpoint in the crate under test, and needs a row in [`mutations`].
 
 pub mod backups;
+mod broken_link;
 pub mod checkers;
 pub mod cli;
 pub mod coprocessor;

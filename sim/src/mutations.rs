@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 159] = [
+pub const MUTATIONS: [Mutation; 160] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -43,6 +43,7 @@ pub const MUTATIONS: [Mutation; 159] = [
     mutation(failpoint::BACK_UP_WITHOUT_DELETIONS, "server: backup", 12),
     mutation(failpoint::BACK_UP_WITHOUT_HISTORY, "server: backup", 12),
     mutation(nokv_server::maintenance::can_stop::COUNT_FAILED_VOTERS, "zones_aabc", 2),
+    mutation(nokv_server::failpoints::LEAD_WITHOUT_PLACEMENT, "broken_link*", 12),
     mutation(failpoint::FORGET_VOTE, "raftstore: ready", 60),
     mutation(failpoint::VOTE_RIGHT_AFTER_RESTART, "raftstore: peer", 500),
     mutation(failpoint::LEASE_TOO_LONG, "raftstore: config", 30),

@@ -325,7 +325,8 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     if let Some(feeds) = feeds {
         feeds.judge(random).await?;
     }
-    crate::replica_checks::damage_one(world, random).await
+    crate::replica_checks::damage_one(world, random).await?;
+    crate::broken_link::check(world, &options.scenario, random).await
 }
 
 async fn await_answers(actors: Vec<Actor>) -> Result<(), String> {

@@ -342,6 +342,7 @@ impl Scenario {
             .chain(crate::gateways::GATEWAYS)
             .chain(crate::coprocessor::COPROCESSOR)
             .chain(crate::hot_keys::HOT_KEYS)
+            .chain(crate::broken_link::BROKEN_LINK)
             .chain(crate::zones::scenarios())
             .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())

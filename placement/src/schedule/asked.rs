@@ -143,7 +143,7 @@ fn spread(look: &Look<'_>, info: &RegionInfo, sent: &Sent) -> (Vec<StoreId>, Sto
         }
     }
     let leads = info.leader_store();
-    let may_lead = |store: &&StoreId| leads == Some(**store) || look.heartbeats.may_lead(**store);
+    let may_lead = |store: &&StoreId| leads == Some(**store) || look.takes_leaders(**store);
     let leader = stores.iter().filter(may_lead).min_by_key(|it| (of(it).1, Reverse(leads == Some(**it)), **it));
     let leader = leader.copied().or(leads).unwrap_or_default();
     (stores, leader)

@@ -147,7 +147,7 @@ impl Scheduler {
             info.region.peer_on(*store).is_none()
                 && !self.left.contains_key(&(info.id(), *store))
                 && look.space_allows(from, *store)
-                && (!leads || look.heartbeats.may_lead(*store))
+                && (!leads || look.takes_leaders(*store))
                 && look.isolation(*store, &others) >= isolation
         });
         if let Some(to) = free {
@@ -156,7 +156,7 @@ impl Scheduler {
         let is_worth_it = exceeds(here, mean, SPLIT_EXCESS_PERCENT) && !self.unsplit.contains_key(&info.id());
         // Wherever it went, that store would be the next one with too much. Whether it has a key at which a split would
         // help, its leader knows.
-        let could_take_part = |to: StoreId| look.heartbeats.may_lead(to) && look.heartbeats.gains_cpu(from, to);
+        let could_take_part = |to: StoreId| look.takes_leaders(to) && look.heartbeats.gains_cpu(from, to);
         let splits = leads && cost > mean / 2 && is_worth_it && look.up().into_iter().any(could_take_part);
         let reason = || {
             let (cost, mean) = (cost >> 10, mean >> 10);

@@ -26,7 +26,7 @@ impl Scheduler {
             return;
         }
         let mut stores = look.up();
-        stores.retain(|store| look.heartbeats.may_lead(*store));
+        stores.retain(|store| look.takes_leaders(*store));
         let mean = mean(stores.iter().map(|store| look.leaders(*store)));
         let tolerance = (mean * i64::from(settings.tolerance_permille) / 1_000).max(1);
         let begun_max = begun.len() + BEGUN_MAX;
@@ -54,7 +54,7 @@ impl Scheduler {
         free.find_map(|info| {
             let from = info.leader_store()?;
             // If the best follower is only busy, it is waited for: a second choice would have to pass a leader on.
-            let fit = healthy_followers(look, info).filter(|to| look.heartbeats.may_lead(*to));
+            let fit = healthy_followers(look, info).filter(|to| look.takes_leaders(*to));
             let best = fit.filter(|to| look.transfer_pays(from, *to)).min_by_key(|to| (look.leaders(*to), *to));
             let to = best.filter(|to| leaders - look.leaders(*to) > 1 && look.may_lead(info, *to))?;
             self.keeps_shards_even(look, info, Duty::Leader, (from, to)).then(|| transfer(look, info, from, to))

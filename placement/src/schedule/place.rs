@@ -82,11 +82,17 @@ impl Look<'_> {
             && self.state.regions().on_store(store).pending < PENDING_MAX
     }
 
+    /// True if a store is fit to lead, and its heartbeats arrive. A silent store may have no link to placement, and
+    /// would then reject writes.
+    pub(super) fn takes_leaders(&self, store: StoreId) -> bool {
+        self.heartbeats.may_lead(store) && !self.heartbeats.is_silent(store, self.now_ms)
+    }
+
     /// True if a peer on a store may be made leader now.
     pub(super) fn may_lead(&self, info: &RegionInfo, store: StoreId) -> bool {
         let voter = info.voters().find(|peer| peer.store_id == store.0);
         self.is_up(store)
-            && self.heartbeats.may_lead(store)
+            && self.takes_leaders(store)
             && voter.is_some_and(|peer| info.is_healthy(PeerId(peer.id)))
             && self.influence.of(store).transfers < self.state.settings().transfers_per_store
     }

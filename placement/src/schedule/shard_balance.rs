@@ -148,7 +148,7 @@ fn move_replica(look: &Look<'_>, space: &ShardedSpace, tails: &[Tail<'_>]) -> Op
             tail.may_move && tail.weight < gap && tail.stores.contains(&from) && !tail.stores.contains(&to) && {
                 let others: Vec<StoreId> = tail.stores.iter().copied().filter(|store| *store != from).collect();
                 look.isolation(to, &others) >= look.isolation(from, &others)
-                    && (tail.leader != Some(from) || look.heartbeats.may_lead(to))
+                    && (tail.leader != Some(from) || look.takes_leaders(to))
             }
         };
         let least_disturbing = |tail: &&Tail<'_>| (tail.leader == Some(from), tail.info.size_bytes);

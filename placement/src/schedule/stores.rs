@@ -25,6 +25,8 @@ const SLOW_SYNC_MS: u64 = 50;
 const SLOW_FACTOR: u64 = 4;
 /// Age up to which another store's heartbeat is compared with, in milliseconds.
 const COMPARED_MS: u64 = 60_000;
+/// The age of its last heartbeat from which a store is given no leaders, in milliseconds.
+const SILENT_MS: u64 = 3_500;
 /// A thread is saturated if it is busy for this share of the time.
 const SATURATED_PERCENT: u64 = 60;
 /// A machine has spare CPU if this share of one core is idle.
@@ -173,6 +175,12 @@ impl Heartbeats {
         let idle = |store| self.cpus.get(&store).map(|cpu| cpu.idle_percent);
         !is_loaded
             || idle(from).zip(idle(to)).is_none_or(|(from, to)| to >= SPARE_PERCENT.min(from + IDLE_NOISE_PERCENT))
+    }
+
+    /// True if a store has missed three heartbeats. A store that reports no slow score is of an earlier release, which
+    /// sends a heartbeat only every three seconds.
+    pub(super) fn is_silent(&self, store: StoreId, now_ms: u64) -> bool {
+        self.report(store).slow_score != 0 && self.heartbeat_age_ms(store, now_ms) >= SILENT_MS
     }
 
     /// True if it may be given leaders.

@@ -25,7 +25,7 @@ use crate::pd_client::{AgreedSafePoint, PlacementDetector};
 use crate::placement::Placement;
 use crate::region_ids::RegionIds;
 use crate::restore::RestoreService;
-use crate::service::{GrpcServer, cluster_routes, merged};
+use crate::service::{GrpcServer, cluster_routes, go_placement_routes, merged};
 
 /// What a node is built on.
 pub struct Foundation<E: Engine> {
@@ -116,6 +116,8 @@ impl<E: Engine> Assembly<E> {
             RecoveryService::routes(executor.raftstore().clone(), handshake.clone()),
         ];
         let standby = placement.clone().map(|it| crate::standby::routes(executor.clone(), it, handshake.clone()));
-        services.into_iter().chain(standby).fold(Routes::default(), merged)
+        // Other stores probe this service. A node that hosts placement serves it with placement's routes.
+        let forwarded = self.base.link.clone().filter(|_| placement.is_none()).map(go_placement_routes);
+        services.into_iter().chain(standby).chain(forwarded).fold(Routes::default(), merged)
     }
 }

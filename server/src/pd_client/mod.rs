@@ -26,6 +26,7 @@ mod copies;
 pub(crate) mod cpu_usages;
 mod followers;
 mod ids;
+mod isolation;
 mod loads;
 mod lock_waits;
 mod operator_steps;

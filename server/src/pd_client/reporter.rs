@@ -37,6 +37,7 @@ use tonic::{Code, Request, Status, Streaming};
 use super::addresses::{KeptAddresses, stores_digest};
 use super::copies::{find_copy, is_a_copy};
 use super::cpu_usages;
+use super::isolation::LastHeartbeat;
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
 use super::receipt::Receipt;
@@ -134,6 +135,7 @@ pub struct Reporter<E: Engine> {
     /// Placement, if it is hosted here.
     hosted: Option<Placement<E>>,
     health: OwnHealth,
+    last_heartbeat: LastHeartbeat,
     version: VersionWriter,
     receipt: Arc<Receipt<E>>,
     machine: Box<dyn StoreMachine<E>>,
@@ -173,6 +175,7 @@ impl<E: Engine> Reporter<E> {
             refusals: Seldom::default(),
             hosted: None,
             health: OwnHealth::default(),
+            last_heartbeat: LastHeartbeat::new(),
             version: VersionWriter::default(),
             machine: Box::new(RealMachine),
         }
@@ -228,7 +231,9 @@ impl<E: Engine> Reporter<E> {
     pub async fn run(self) {
         let hosted = self.hosted.iter().map(|hosted| hosted.raftstore().clone());
         let raftstores = hosted.chain([self.admin.raftstore().clone()]).collect();
-        tokio::join!(biased; self.keep_reporting(), self.health.watch_followers(raftstores));
+        let (raftstore, connections) = (self.admin.raftstore(), (&self.link, &self.book));
+        let transfers = self.last_heartbeat.transfer_when_isolated(raftstore, connections, &self.log);
+        tokio::join!(biased; self.keep_reporting(), self.health.watch_followers(raftstores), transfers);
     }
 
     async fn keep_reporting(&self) {
@@ -417,6 +422,7 @@ impl<E: Engine> Reporter<E> {
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };
         let answered = timeout(TIMEOUT, client.store_heartbeat(request)).await.map_err(late)??;
+        self.last_heartbeat.record();
         self.receipt.note_heartbeat(answered.metadata());
         let answered = answered.into_inner();
         self.version.learn(self.admin.raftstore(), Version::of_field(&answered.cluster_version), &self.log);

@@ -21,7 +21,7 @@ use tonic::codegen::Service as _;
 use tonic::codegen::http::{Request, Response};
 use tonic::service::Routes;
 
-use super::link::{LATE_MS_MAX, PLACEMENT_CLIENTS};
+use super::link::{LATE_MS_MAX, PLACEMENT_CLIENTS, STORE_CLIENTS};
 use super::{ClientLink, Node, Slot, World};
 
 /// Faults are this many times rarer than for a client's request: a store needs six calls in a row to register.
@@ -51,6 +51,12 @@ impl World {
     /// The address of a node of this world.
     pub fn address(&self, store: StoreId) -> String {
         format!("{}-{store}:1", if self.options.hosts.is_some() { "placement" } else { "store" })
+    }
+
+    /// True if client number `who` is a store, or its oracle's link, and cannot call placement's node `to`.
+    pub(super) fn is_cut_from_placement(&self, who: u64, to: StoreId) -> bool {
+        let stores = [who.wrapping_sub(STORE_CLIENTS), u64::MAX - who];
+        stores.into_iter().any(|store| self.weather.lock().placement_partitions.contains(&(store, to.0)))
     }
 
     /// The link of client number `who` to the services of this cluster; `None` if it has no placement.
@@ -177,6 +183,7 @@ impl Wire {
         let host = from.client.checked_sub(PLACEMENT_CLIENTS).and_then(|id| world.slot(StoreId(id)));
         from.is_dead()
             || from.world.distance_of(from.client).is_cut
+            || from.world.is_cut_from_placement(from.client, *to)
             || host.is_some_and(|host| world.network.is_partitioned(host.store, *to))
     }
 

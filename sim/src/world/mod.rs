@@ -112,6 +112,8 @@ pub struct Weather {
     pub old_maps_permille: u64,
     /// Pairs of client and store that cannot talk: requests are lost.
     pub client_partitions: BTreeSet<(u64, u64)>,
+    /// Pairs of a store and a node of placement that the store cannot call.
+    pub placement_partitions: BTreeSet<(u64, u64)>,
 }
 
 /// All parts of a run.

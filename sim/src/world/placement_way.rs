@@ -166,7 +166,7 @@ impl PlacementWay {
         let (there, back) = (way(), way());
         let astray = random.chance(ASTRAY_PERMILLE);
         let to = if astray { StoreId(random.between(1, self.placement.options.stores)) } else { *leader };
-        (to, there, back)
+        (to, there.filter(|_| !self.world.is_cut_from_placement(self.who, to)), back)
     }
 }
 

@@ -59,14 +59,18 @@ impl Trouble {
         }
     }
 
-    /// `state` is the store's state as it is shown.
-    pub(crate) fn problem(self, store: StoreId, state: StoreCondition) -> Problem {
-        const START: &str = "start its node, or replace the store if its disk is lost";
+    /// `state` is the store's state as it is shown. `here` is the store that leads placement.
+    pub(crate) fn problem(self, store: StoreId, state: StoreCondition, here: StoreId) -> Problem {
+        let start = format!(
+            "start its node, or replace the store if its disk is lost; if the node runs, check the network between \
+             store {store} and store {here}, which leads placement"
+        );
         let (cause, remedy) = match self {
-            Trouble::NotHeardOf(ms) => {
-                (format!("has not sent a heartbeat since the placement leader was elected {} s ago", ms / 1_000), START)
-            }
-            Trouble::Disconnected(ms) => (format!("is {}: no heartbeat for {} s", state.word(), ms / 1_000), START),
+            Trouble::NotHeardOf(ms) => (
+                format!("has not sent a heartbeat since the placement leader was elected {} s ago", ms / 1_000),
+                &*start,
+            ),
+            Trouble::Disconnected(ms) => (format!("is {}: no heartbeat for {} s", state.word(), ms / 1_000), &*start),
             Trouble::Stopping => ("is stopping: its node began a graceful shutdown".to_owned(), "restart it"),
             Trouble::Stalled => (
                 "is stalled: it cannot write its Raft log, or runs on an old copy of its disk".to_owned(),
@@ -267,7 +271,7 @@ mod tests {
         assert_eq!(trouble(StoreReport::default(), 4_000), None, "an earlier version reports less often");
         assert_eq!(trouble(StoreReport::default(), 7_000), Some(Trouble::Disconnected(7_000)));
         let unheard = StoreHealth::default().trouble(&Scheduler::new(0, 1), TWO, 9_500).unwrap();
-        let said = unheard.problem(TWO, StoreCondition::NotHeardOf).cause;
+        let said = unheard.problem(TWO, StoreCondition::NotHeardOf, ONE).cause;
         assert_eq!(said, "store 2 has not sent a heartbeat since the placement leader was elected 9 s ago");
     }
 

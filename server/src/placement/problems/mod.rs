@@ -85,7 +85,8 @@ impl<E: Engine> Placement<E> {
             let (state, mut health) = (&leader.state, self.inner.health.lock());
             let mut problems = Vec::new();
             if !failpoint::is_on(HIDE_UNAVAILABLE_REGIONS) {
-                problems.extend(regions::problems(leader, &health, &counts, now_ms).into_iter().chain(of_members));
+                let of_regions = regions::problems((leader, self.raftstore().store_id()), &health, &counts, now_ms);
+                problems.extend(of_regions.into_iter().chain(of_members));
             }
             problems.extend(recovery_problem(state).into_iter().chain(replacement_problem(state)));
             problems.extend(self.inner.handshake.get().and_then(|handshake| handshake.second_cluster()));

@@ -7,6 +7,7 @@ use nokv_placement::regions::RegionInfo;
 use nokv_placement::state::StoreRecord;
 use nokv_proto::nokvpb::Problem;
 use nokv_proto::view::StoreCondition;
+use nokv_raftstore::StoreId;
 
 use super::census::RegionCounts;
 use crate::disk_space::default_reserve;
@@ -65,14 +66,19 @@ impl Surroundings {
     }
 }
 
-pub(super) fn problems(leader: &LeaderState, health: &StoreHealth, counts: &RegionCounts, now_ms: u64) -> Vec<Problem> {
+pub(super) fn problems(
+    (leader, here): (&LeaderState, StoreId),
+    health: &StoreHealth,
+    counts: &RegionCounts,
+    now_ms: u64,
+) -> Vec<Problem> {
     const FIND: &str = "if it lasts, find them with `nokv regions`, and check their nodes with `nokv doctor`";
     let (state, mut problems) = (&leader.state, Vec::new());
     // Otherwise a recovery may need a stray replica, so nobody is advised to discard it.
     let is_all_served = counts.without_majority == 0 && counts.without_leader == 0 && !state.regions().has_gap();
     for id in state.stores().map(StoreRecord::id) {
         let (condition, trouble) = health.condition(leader, id, now_ms);
-        problems.extend(trouble.map(|trouble| trouble.problem(id, condition)));
+        problems.extend(trouble.map(|trouble| trouble.problem(id, condition, here)));
         if let Some(sync_ms) = leader.scheduler.slow_sync_ms(id).filter(|_| condition == StoreCondition::Up) {
             let cause = format!("store {id} is slow: a sync of its Raft log takes {sync_ms} ms or more");
             problems.push(Problem::warning("stores", cause, "check its disk; it is given no leaders meanwhile"));

@@ -244,7 +244,7 @@ hot_writes() {
 # of its own, so that it costs its node the same however many others come with it: on streams many to one node cost
 # less.
 hot_reads() {
-  HOT_VIA=nokv-unary HOT_LOAD=(--workload raw-get --distribution hot-spot)
+  HOT_VIA=nokv-unary HOT_LOAD=(--workload get --distribution hot-spot)
   hot shared 60
   ((HOT_GAIN >= 150)) || [[ ! -d $CPU_GROUP-store-1 ]] || {
     echo "five stores read $HOT_GAIN % of what one did" >&2

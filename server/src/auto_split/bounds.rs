@@ -1,10 +1,18 @@
-//! Which part of a record's key may become a region's bound: a bound keeps all versions of a key, its lock and its
-//! values in one region.
+//! The keys that may become a region's boundary. A boundary keeps all records of a transactional key in one region.
+//!
+//! The transactional clients of TiKV and TinyKV decode every boundary, and fail on the regions next to a boundary that
+//! is not an encoded key. An encoded key separates raw keys that differ in their first eight bytes. Other raw keys are
+//! separated only when their region is too large.
+
+use std::cell::RefCell;
 
 use bytes::Bytes;
-use nokv_engine::Cf;
+use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView};
 use nokv_percolator::Key;
+use nokv_proto::metapb::Region;
 use nokv_raftstore::key_sample::SAMPLED_KEY_BYTES_MAX;
+use nokv_raftstore::split_keys::{SizeLimits, SplitKeys, find_split_keys};
+use nokv_raftstore::{RegionSize, StoreError};
 
 /// Bytes of a group of an encoded key, its marker included.
 const GROUP_BYTES: usize = 9;
@@ -15,8 +23,69 @@ const GROUP_FOLLOWS: u8 = 0xff;
 /// neither these nor any other key once a plain one is a region's bound.
 const RAW_KEYS_OF_V2: &[u8] = b"r\0";
 
-/// The bound for a split before the record at `key`.
-pub(super) fn bound_of(cf: Cf, key: &[u8]) -> Option<&[u8]> {
+/// True if the transactional clients of TiKV and TinyKV can decode `bound`.
+pub(super) fn is_decodable(bound: &[u8]) -> bool {
+    bound.is_empty() || Key::decode_encoded(bound).is_ok()
+}
+
+/// The first encoded key at or after `bytes`.
+fn encoded_from(bytes: &[u8]) -> Bytes {
+    Key::encode(&Key::first_from(bytes)).into_encoded()
+}
+
+/// The split keys of a region that exceeds `limits`. They are raw keys only if no encoded key separates its data.
+pub(super) fn keys_by_size(
+    view: &impl ReadView,
+    region: &Region,
+    limits: &SizeLimits,
+) -> Result<SplitKeys, StoreError> {
+    if !is_decodable(&region.start_key) || !is_decodable(&region.end_key) {
+        return find_split_keys(view, region, limits, bound_of);
+    }
+    let found = decodable_keys(view, region, limits)?;
+    if !found.keys.is_empty() || !limits.exceeded_by(found.walked) {
+        return Ok(found);
+    }
+    // An uneven split is better than a boundary that clients cannot decode.
+    let target = RegionSize { bytes: limits.target.bytes / 4, records: limits.target.records / 4 };
+    let uneven = decodable_keys(view, region, &SizeLimits { max: target, target, split_keys_max: 1 })?;
+    if uneven.keys.is_empty() {
+        return find_split_keys(view, region, limits, bound_of);
+    }
+    Ok(SplitKeys { keys: uneven.keys, ..found })
+}
+
+/// Like [`find_split_keys`], but every split key is an encoded key.
+pub(super) fn decodable_keys(
+    view: &impl ReadView,
+    region: &Region,
+    limits: &SizeLimits,
+) -> Result<SplitKeys, StoreError> {
+    // The first encoded key after the previous record, if that record is raw.
+    let after_previous = RefCell::new(None::<Bytes>);
+    let mut found = find_split_keys(view, region, limits, |cf, key| {
+        if cf != Cf::Raw {
+            after_previous.take();
+            return bound_of(cf, key);
+        }
+        if after_previous.borrow().as_ref().is_some_and(|encoded| key < encoded) {
+            return None;
+        }
+        let separator = after_previous.replace(Some(encoded_from(&[key, &[0]].concat())));
+        separator.and(bound_of(cf, key))
+    })?;
+    for key in found.keys.iter_mut().filter(|key| !is_decodable(key)) {
+        let mut before = view.cursor(Cf::Raw, KeyRange::new(&region.start_key, key))?;
+        before.seek_to_last()?;
+        let separator = before.key().map(|previous| encoded_from(&[previous, &[0]].concat()));
+        drop(before);
+        *key = separator.unwrap_or_else(|| encoded_from(key));
+    }
+    Ok(found)
+}
+
+/// The boundary for a split before the record at `key`.
+fn bound_of(cf: Cf, key: &[u8]) -> Option<&[u8]> {
     match cf {
         Cf::Default | Cf::Write => Key::split_ts(key).ok().map(|(encoded, _)| encoded),
         Cf::Lock | Cf::RawV2 => Some(key),
@@ -25,7 +94,7 @@ pub(super) fn bound_of(cf: Cf, key: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// The bound for a split before a key that was asked for, encoded or raw, of which a sample has kept the beginning.
+/// An encoded key near a requested key, encoded or raw, of which a sample has kept the beginning.
 /// `encodes_raw_v2`: the region's; then a raw key of API V2 among them is encoded.
 pub(super) fn bound_before(sampled: &[u8], encodes_raw_v2: bool) -> Option<Bytes> {
     let looks_encoded =
@@ -38,7 +107,7 @@ pub(super) fn bound_before(sampled: &[u8], encodes_raw_v2: bool) -> Option<Bytes
         return Some(Key::encode(&user_key).into_encoded());
     }
     let may_be = |key: &[u8]| may_be_bound(key) || (encodes_raw_v2 && Key::decode_encoded(key).is_ok());
-    Some(sampled).filter(|key| !key.is_empty() && may_be(key)).map(Bytes::copy_from_slice)
+    Some(sampled).filter(|key| !key.is_empty() && may_be(key)).map(encoded_from)
 }
 
 fn may_be_bound(raw: &[u8]) -> bool {
@@ -75,7 +144,8 @@ mod tests {
         let bound = bound_before(&whole.as_encoded()[..SAMPLED_KEY_BYTES_MAX], true).unwrap();
         assert_eq!(Key::decode_encoded(&bound).unwrap(), [b'x'; SAMPLED_KEY_BYTES_MAX / GROUP_BYTES * 8]);
         assert!(bound < *whole.as_encoded());
-        assert_eq!(bound_before(&[b'r'; SAMPLED_KEY_BYTES_MAX], true).unwrap(), [b'r'; SAMPLED_KEY_BYTES_MAX][..]);
+        let of_raw = bound_before(&[b'r'; SAMPLED_KEY_BYTES_MAX], true).unwrap();
+        assert_eq!(Key::decode_encoded(&of_raw).unwrap(), [b'r'; 8]);
         let short = Key::encode(b"a key of some length");
         assert_eq!(bound_before(short.as_encoded(), false).unwrap(), *short.as_encoded());
         assert_eq!(bound_before(&short.append_ts(Timestamp(7)), true), None);

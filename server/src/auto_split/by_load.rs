@@ -37,7 +37,7 @@ pub(super) fn split_key_by_load(sample: &[Vec<u8>], region: &Region) -> Verdict 
     let mut bounds: Vec<Bytes> = inside.iter().filter_map(|key| bound_before(key, region.encodes_raw_v2)).collect();
     bounds.sort_unstable();
     bounds.dedup();
-    bounds.retain(|bound| *bound > region.start_key);
+    bounds.retain(|bound| *bound > region.start_key && region.check_key(bound).is_ok());
     // Of several that are as good, the one with the most on its smaller side over the whole time.
     let worth = |bound: &Bytes| {
         let (one, other) = (smaller_side(&earlier, bound), smaller_side(&later, bound));
@@ -99,7 +99,7 @@ mod tests {
 
     fn found(sample: &[Vec<u8>], region: &Region) -> String {
         match split_key_by_load(sample, region) {
-            Verdict::SplitKey(key) => String::from_utf8(key.to_vec()).unwrap(),
+            Verdict::SplitKey(key) => String::from_utf8(Key::decode_encoded(&key).unwrap()).unwrap(),
             other => format!("{other:?}"),
         }
     }
@@ -110,7 +110,13 @@ mod tests {
         let at = found(&narrow, &region("", ""));
         assert!(("k9040".."k9060").contains(&at.as_str()), "{at}");
         let two = keys((0..64).map(|number| if number % 3 == 0 { 10 } else { 20 }));
-        assert_eq!(found(&two, &region("", "")), "k0020", "a third and two thirds");
+        assert_eq!(found(&two, &region("", "")), "k0010", "a third and two thirds");
+    }
+
+    #[test]
+    fn raw_keys_that_no_encoded_key_separates_are_not_split() {
+        let sample: Vec<_> = spread(64, 100).map(|number| format!("account/{number:04}").into_bytes()).collect();
+        assert!(matches!(split_key_by_load(&sample, &region("", "")), Verdict::InVain(_)));
     }
 
     #[test]
@@ -131,7 +137,7 @@ mod tests {
         // Several that append at once are split between each other.
         let four = keys((0..64).map(|number| number % 4 * 1_000 + number / 4));
         let at = found(&four, &region("", ""));
-        assert!(("k1015".."k2001").contains(&at.as_str()), "{at}");
+        assert!(("k1014".."k2001").contains(&at.as_str()), "{at}");
     }
 
     #[test]

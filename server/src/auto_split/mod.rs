@@ -25,13 +25,12 @@ use nokv_engine::Engine;
 use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_raftstore::{
     RegionError, RegionExt, RegionLoad, RegionSize, RegionStatus, Role, SizeLimits, SplitKeys, StoreError,
-    find_split_keys,
 };
 use nokv_transport::RegionId;
 use slog::{Logger, info, warn};
 use tokio::sync::watch;
 
-use self::bounds::bound_of;
+use self::bounds::{decodable_keys, is_decodable, keys_by_size};
 use self::by_load::{Verdict, split_key_by_load};
 use crate::admin::{AdminError, RegionAdmin, SplitKey};
 
@@ -193,11 +192,16 @@ impl<E: Engine> AutoSplit<E> {
 
     async fn walk(&self, region: &Region, limits: SizeLimits) -> Result<SplitKeys, StoreError> {
         let (view, region) = (self.admin.raftstore().engine().view(), region.clone());
-        blocking(move || find_split_keys(&view, &region, &limits, bound_of)).await
+        blocking(move || keys_by_size(&view, &region, &limits)).await
     }
 
     async fn split(&self, region: &Region, found: SplitKeys) {
         let bytes = found.walked.bytes;
+        // This is not a problem in the cluster's status, because it does no harm in a cluster that has only raw keys.
+        if !found.keys.iter().all(|key| is_decodable(key)) {
+            warn!(self.log, "splitting at a raw key, which the transactional clients of TiKV and TinyKV cannot decode";
+                "region" => region.id);
+        }
         let keys: Vec<_> =
             found.keys.into_iter().map(|start_key| SplitKey { start_key, ..SplitKey::default() }).collect();
         let count = keys.len();
@@ -241,10 +245,9 @@ async fn middle_of_data<E: Engine>(admin: &RegionAdmin<E>, region: &Region) -> R
     let found = blocking(move || {
         // The first walk finds the size, the second where half of it is.
         let all = RegionSize { bytes: u64::MAX, records: u64::MAX };
-        let whole =
-            find_split_keys(&view, &of, &SizeLimits { max: all, target: all, split_keys_max: 1 }, bound_of)?.walked;
+        let whole = decodable_keys(&view, &of, &SizeLimits { max: all, target: all, split_keys_max: 1 })?.walked;
         let half = RegionSize { bytes: (whole.bytes / 2).max(1), records: u64::MAX };
-        find_split_keys(&view, &of, &SizeLimits { max: half, target: half, split_keys_max: 1 }, bound_of)
+        decodable_keys(&view, &of, &SizeLimits { max: half, target: half, split_keys_max: 1 })
     });
     let none = || AdminError::Refused(format!("region {} has no key at which to split it in half", region.id));
     found.await.map_err(disk)?.keys.into_iter().next().ok_or_else(none)

@@ -63,14 +63,14 @@ impl Rig {
 
     /// Writes raw records of 1,000 bytes each through replication.
     async fn fill(&self, numbers: std::ops::Range<u32>) {
-        self.fill_as(Cf::Raw, numbers, |number| format!("key {number:06}").into()).await;
+        self.fill_as(Cf::Raw, numbers, |number| format!("key no. {number:06}").into()).await;
     }
 
     async fn fill_as(&self, cf: Cf, numbers: std::ops::Range<u32>, key_of: impl Fn(u32) -> Bytes) {
         let context = RequestContext { region_id: RegionId(1), ..RequestContext::default() };
         let leading = self.raftstore.enter(&context).unwrap();
         let mut batch = WriteBatch::new();
-        numbers.for_each(|number| batch.put(cf, &key_of(number), &[7; 990]));
+        numbers.for_each(|number| batch.put(cf, &key_of(number), &[7; 986]));
         let (term, epoch) = (leading.term, leading.region.epoch());
         let proposal = Proposal { region_id: RegionId(1), term, epoch, batch, held: Box::new(()) };
         self.raftstore.propose(proposal).await.unwrap();
@@ -122,12 +122,26 @@ async fn a_region_that_is_far_too_large_becomes_many_at_once() {
     assert_eq!(rig.starts(), [""], "80,000 of 90,000 bytes");
     rig.fill(80..300).await;
     splitter.look().await;
-    assert_eq!(rig.starts(), ["", "key 000060", "key 000120", "key 000180", "key 000240"]);
+    assert_eq!(rig.starts(), ["", "key no. 000060", "key no. 000120", "key no. 000180", "key no. 000240"]);
     rig.lead_all().await;
     splitter.look().await;
     assert_eq!(rig.starts().len(), 5, "each of them fits");
     let sizes = rig.raftstore.regions().into_iter().map(|status| status.size.unwrap().records);
     assert_eq!(sizes.collect::<Vec<_>>(), [60; 5]);
+}
+
+#[tokio::test]
+async fn raw_keys_are_split_at_encoded_keys_wherever_those_separate_them() {
+    // The first eight bytes of a key change with each record, after 100 records, and only after 20.
+    for (groups, splits) in [(Vec::from_iter(0..240), 3), (vec![0, 100, 200], 2), (vec![0, 20], 1)] {
+        let rig = Rig::start().await;
+        let group = |number| groups.partition_point(|first| *first <= number);
+        rig.fill_as(Cf::Raw, 0..240, |number| format!("g{:07}{number:06}", group(number)).into()).await;
+        rig.splitter(true, 99).look().await;
+        let regions = rig.raftstore.regions();
+        assert_eq!(regions.len(), splits + 1, "{:?}", rig.starts());
+        assert!(regions.iter().all(|it| is_decodable(&it.state.region.start_key)), "{:?}", rig.starts());
+    }
 }
 
 /// Transactional clients can read every bound only if it is an encoded key.
@@ -149,7 +163,7 @@ async fn what_is_behind_the_last_split_key_is_split_the_next_time() {
     let mut splitter = rig.splitter(true, 2);
     rig.fill(0..300).await;
     splitter.look().await;
-    assert_eq!(rig.starts(), ["", "key 000060", "key 000120"]);
+    assert_eq!(rig.starts(), ["", "key no. 000060", "key no. 000120"]);
     rig.lead_all().await;
     splitter.look().await;
     assert_eq!(rig.starts().len(), 5);
@@ -200,11 +214,11 @@ async fn a_busy_region_is_split_where_its_load_halves_and_a_quiet_one_where_its_
     (0..10_000).for_each(|number| read(90 + number * 7_919 % 10));
     split_in_half(&admin, RegionId(1), epoch(1)).await.unwrap();
     let starts = rig.starts();
-    assert!(("key 000093".."key 000098").contains(&starts[1].as_str()), "{starts:?}");
+    assert!(("key no. 000093".."key no. 000098").contains(&starts[1].as_str()), "{starts:?}");
 
     // Nobody watches the new region; the old one forgot what was asked of both.
     rig.lead_all().await;
     split_in_half(&admin, RegionId(1), epoch(2)).await.unwrap();
     let starts = rig.starts();
-    assert!(("key 000040".."key 000055").contains(&starts[1].as_str()), "{starts:?}");
+    assert!(("key no. 000040".."key no. 000055").contains(&starts[1].as_str()), "{starts:?}");
 }

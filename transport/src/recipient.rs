@@ -32,11 +32,11 @@ impl Recipient {
         Self { cluster_id, store_id: 0 }
     }
 
+    /// The cluster's header is sent even if the id is unknown, because stores recognize NoKV's client by that header.
     pub(crate) fn add_to(self, headers: &mut HeaderMap) {
-        for (name, id) in [(CLUSTER, self.cluster_id), (STORE, self.store_id)] {
-            if id != 0 {
-                headers.insert(name, id.into());
-            }
+        headers.insert(CLUSTER, self.cluster_id.into());
+        if self.store_id != 0 {
+            headers.insert(STORE, self.store_id.into());
         }
     }
 

@@ -112,6 +112,10 @@ pub struct ServeArgs {
     /// instead of rolling it back. Set it only when all nodes run release 0.4 or later
     #[arg(long)]
     later_commits: bool,
+    /// Treat every client that does not declare itself as another project's client. Set it when no NoKV client or
+    /// gateway older than release 0.5 remains, and before a tikv-client with tonic 0.14 connects
+    #[arg(long)]
+    no_old_clients: bool,
     /// Idle time after which a region hibernates, in seconds; 0 = never
     #[arg(long, value_name = "SECONDS", default_value_t = 10,
           value_parser = clap::value_parser!(u32).range(0..=86_400))]
@@ -220,6 +224,7 @@ impl ServeArgs {
             slow_request: Duration::from_millis(self.slow_request_ms.into()),
             writes_per_key_max: self.max_writes_per_key,
             later_commits: self.later_commits,
+            no_old_clients: self.no_old_clients,
             cluster_name: self.placement.cluster_name.clone().unwrap_or_default(),
         }
     }

@@ -51,6 +51,8 @@ pub(crate) struct ExtraOptions {
     pub(super) writes_per_key_max: u32,
     /// All stores of this static cluster run release 0.4 or later.
     pub(super) later_commits: bool,
+    /// `--no-old-clients`.
+    pub(super) no_old_clients: bool,
     /// `--cluster-name`; empty without.
     pub(super) cluster_name: String,
     /// Resident memory that the node stays below. The pools are sized for it in [`NodeOptions`].
@@ -66,6 +68,7 @@ impl Default for ExtraOptions {
             slow_request: Duration::from_millis(SLOW_REQUEST_MS.into()),
             writes_per_key_max: 0,
             later_commits: false,
+            no_old_clients: false,
             cluster_name: String::new(),
         }
     }

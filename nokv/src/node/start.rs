@@ -256,7 +256,7 @@ impl Startup {
         let calls = Arc::new(Calls::with_slow_log(slow.clone()));
         let services = (executor.clone(), assembly.admin.clone(), handshake.clone());
         let grpc = GrpcServer::new(services, raft, calls.clone(), placement.as_ref(), &options.grpc).await?;
-        let grpc = assembly.add_to(grpc);
+        let grpc = assembly.add_to(grpc.with_no_old_clients(self.extra.no_old_clients));
         let grpc = gateway::with_services(permissions.guard(grpc), permissions.client.as_ref(), options);
         let grpc = grpc.with_services(slow.routes(options.store));
         let grpc = grpc.with_services(names::routes(permissions.client.clone(), permissions.access.clone()));

@@ -61,7 +61,7 @@ async fn a_foreign_client_is_told_the_next_leader_during_a_transfer() {
     let cluster = Cluster::start().await;
     let (mut unnamed, mut named) = (0, 0);
     while unnamed < 5 || named < 5 {
-        unnamed += usize::from(refusal_during_a_transfer(&cluster, "nokv").await.0.is_none());
+        unnamed += usize::from(refusal_during_a_transfer(&cluster, "app").await.0.is_none());
         match refusal_during_a_transfer(&cluster, "grpc-go/1.63.2").await {
             (Some(_), _) => named += 1,
             // A slow machine can only add to the delay.

@@ -135,6 +135,20 @@ async fn scans_pass_over_them() {
     }
 }
 
+/// client-rust with the tonic of NoKV's releases 0.1 to 0.3.
+#[tokio::test]
+async fn a_client_that_resembles_an_old_release_sees_them_only_until_the_guess_is_turned_off() {
+    for (flags, sees_them) in [(&[][..], true), (&["--no-old-clients"], false)] {
+        let dir = TempDir::new().unwrap();
+        let node = Node::start(dir.path(), &[&["--status-addr", "off"], flags].concat());
+        node.does(&["space", "create", "carts"]);
+        let channel = Channel::from_shared(format!("http://{}", node.address)).unwrap().connect().await.unwrap();
+        let program = Program { node, channel };
+        assert_eq!(program.scan(b"", b"", 9, false).await.is_empty(), !sees_them, "{flags:?}");
+        assert!(!program.stored().await.is_empty(), "NoKV's client declares itself");
+    }
+}
+
 #[tokio::test]
 async fn range_deletions_leave_them() {
     let dir = TempDir::new().unwrap();

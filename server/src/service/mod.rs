@@ -1,32 +1,17 @@
-//! The gRPC side of a node: `tinykvpb.TinyKv`, `tikvpb.Tikv` with its streams of batches, `nokvpb.Admin`, the raft
-//! streams of other nodes, health and reflection. It checks what a request must carry, turns protobuf into commands and
-//! replies into protobuf, and knows no rule of either core.
+//! The gRPC services of a node: the store protocols of TiKV, TinyKV and NoKV's Go client, `nokvpb.Admin`, Raft streams,
+//! health and reflection. This module validates requests, and converts between protobuf and the executor's commands.
 //!
 //! ```text
-//!   request ──► context.rs ──► txn_read / txn_write / raw ──► executor
-//!                                       │
-//!   response ◄── answer.rs: a region error OR an answer, never both ◄── key_error.rs, region_error.rs
+//!   request ──► router (cluster id, permissions) ──► tikv/, tinykv/ or nokv_go/ ──► handlers/ ──► executor
+//!   response ◄── handlers/answer.rs: either a region error or a result, never both
 //! ```
 //!
-//! | file | what |
-//! | --- | --- |
-//! | `tikv/`, `tinykv/`, `nokv_go/` | the three store protocols |
-//! | `handlers/` | the calls, shared by all three |
-//! | `admin.rs` | `nokvpb.Admin`: shows and changes regions |
-//! | `node_calls.rs`, `permissions/` | which calls only nodes make; who may call what, and with which keys |
-//! | `cluster_check.rs` | refuses requests that are meant for another cluster |
-//! | `next_leader.rs` | names the next leader to clients that cannot find it themselves |
-//! | `calls.rs` | counters and latencies of each call |
-//! | `router.rs`, `serve_each.rs` | which service a request goes to; connections that end with their certificate |
-//! | `tonic_service.rs` | implements a service so that it compiles quickly |
-//! | `server.rs` | everything put together, with its limits |
+//! The handlers use TiKV's messages. The other two protocols convert their messages, and call the same handlers.
 //!
-//! Invariants: a gRPC status other than OK means that the request itself is wrong or too large, that this node is
-//! going down, or that a standby has not confirmed a commit; everything else that the cluster's state decides stands in
-//! the response. In a batch each request has its own answer under its own id, whatever becomes of the others.
-//!
-//! Deliberately absent: TiDB's coprocessor (`tikvpb.Tikv` answers `Unimplemented`), TinyKV's snapshots, and those of
-//! TiKV's calls that the cores have no command for.
+//! Invariants:
+//! 1. A gRPC status other than OK means that the request is invalid or too large, that this node is stopping, or that a
+//!    standby has not confirmed a commit. Errors that depend on the state of the cluster are part of the response.
+//! 2. Each request of a batch gets its own response under its own id, even if other requests of the batch fail.
 
 mod admin;
 mod calls;
@@ -48,7 +33,7 @@ pub use self::calls::Calls;
 #[doc(hidden)]
 pub use self::nokv_go::store::GoClientService;
 pub use self::server::{GrpcServer, MESSAGE_BYTES_MAX, SERVICE_NAMES};
-pub(crate) use self::server::{cluster_routes, merged};
+pub(crate) use self::server::{cluster_routes, go_placement_routes, merged};
 pub use self::tikv::near_store::ThisStore;
 pub use self::tikv::{Answers, TikvService};
 pub use self::tinykv::TinyKvService;

@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 use super::cluster_check::RecipientCheck;
 use super::node_calls::{check, refused};
 use super::nokv_go::store::GoClientService;
-use super::permissions::{Admission, NOT_ADMITTED};
+use super::permissions::{Admission, NOT_ADMITTED, NoOldClients};
 use super::tikv::TikvService;
 use super::tinykv::TinyKvService;
 use crate::response_memory::{Connection, Within, counted_body};
@@ -41,6 +41,8 @@ pub(super) struct Router<E: Engine> {
     pub(super) recipient: Arc<RecipientCheck<E>>,
     /// Who may call what.
     pub(super) admission: Arc<Admission>,
+    /// Set if only a client that declares itself counts as NoKV's own.
+    pub(super) no_old_clients: Option<NoOldClients>,
 }
 
 impl<E: Engine> Clone for Router<E> {
@@ -52,6 +54,7 @@ impl<E: Engine> Clone for Router<E> {
             others: self.others.clone(),
             recipient: self.recipient.clone(),
             admission: self.admission.clone(),
+            no_old_clients: self.no_old_clients,
         }
     }
 }
@@ -71,6 +74,9 @@ impl<E: Engine> Router<E> {
         }
         if let Some(scope) = self.admission.admit(request, connection)? {
             scope.attach_to(request.extensions_mut());
+        }
+        if let Some(marker) = self.no_old_clients {
+            request.extensions_mut().insert(marker);
         }
         Ok(())
     }

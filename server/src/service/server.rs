@@ -141,7 +141,7 @@ impl<E: Engine> GrpcServer<E> {
         let listed = placement.map(|_| PLACEMENT_NAMES.to_vec()).unwrap_or_default();
         reflection(&listed)?;
         let (router, memory) = (
-            Router { tinykv, tikv, go_client, others, recipient, admission: Arc::default() },
+            Router { tinykv, tikv, go_client, others, recipient, admission: Arc::default(), no_old_clients: None },
             ResponseMemory::default(),
         );
         Ok(Self { server, router, cluster, health, stall, raft, stopping, memory, listed })
@@ -151,6 +151,13 @@ impl<E: Engine> GrpcServer<E> {
     #[must_use]
     pub fn with_access(mut self, access: Access, node: Option<Client>, audit: Audit) -> Self {
         self.router.admission = Arc::new(Admission::new(access, node, audit));
+        self
+    }
+
+    /// With `no_old_clients`, a caller that does not declare itself never counts as NoKV's Rust client.
+    #[must_use]
+    pub fn with_no_old_clients(mut self, no_old_clients: bool) -> Self {
+        self.router.no_old_clients = no_old_clients.then_some(super::permissions::NoOldClients);
         self
     }
 
@@ -220,6 +227,11 @@ impl<E: Engine> std::fmt::Debug for GrpcServer<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GrpcServer").finish_non_exhaustive()
     }
+}
+
+/// The service `pb.PD`, which forwards each request over `link`.
+pub(crate) fn go_placement_routes(link: nokv_client::PlacementLink) -> Routes {
+    Routes::new(GoPlacementServer::new(GoPlacementService::new(link)))
 }
 
 /// The services of both, which have no path in common.

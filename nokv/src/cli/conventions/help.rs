@@ -26,6 +26,7 @@ const NODE_FLAGS: &Groups = &[
     ("Disk and regions", "disk-reserve-mib blob-value-min-kib region-max-mib max-writes-per-key hibernate-after"),
     ("Disk and regions", "check-interval check-rate-mib check-auto-replace"),
     ("Placement", "placement no-placement label"),
+    ("Clients", "no-old-clients"),
     ("Settings of a new cluster", "replicas location-labels store-down-after min-free-percent region-min-mib"),
     ("Settings of a new cluster", "hot-flow-kib gc-life move-pause"),
 ];

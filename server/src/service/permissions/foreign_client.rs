@@ -1,54 +1,67 @@
-//! Tells the clients of TiKV and TinyKV from NoKV's Rust client, which makes the same calls. Its releases differ from
-//! them only in the gRPC library, so this goes by the user agent. An unknown library counts as NoKV's: hiding spaces
-//! from their own client would be the worse mistake.
+//! Identifies the client library of a request. NoKV's Rust client makes the same calls as TiKV's clients, and declares
+//! itself with the header `nokv-cluster-id`. Every other caller is foreign, with one exception.
+//!
+//! Releases 0.1 to 0.3 send no such header, and neither does release 0.4 before it knows the cluster's id. Their
+//! streams carry the user agent of tonic 0.14, and their unary calls carry none. `--no-old-clients` ends that guess.
 
 use nokv_transport::Recipient;
-use tonic::metadata::MetadataMap;
+use tonic::Request;
 
 use crate::executor::ClientKind;
 
-/// The minor version of tonic with which the first release of NoKV was built.
-const FIRST_TONIC: u32 = 14;
+/// The user agent of the releases that do not declare themselves.
+const OLD_RELEASES: &str = "tonic/0.14.";
 
-/// The client library that sent a request with these headers.
-pub(super) fn client_kind(headers: &MetadataMap) -> ClientKind {
-    // A proxy may replace the agent, but only NoKV's client names the store.
-    if headers.contains_key(Recipient::STORE_HEADER) {
+/// Marks a request to a node that does not guess. It has no size, so attaching it allocates nothing.
+#[derive(Clone, Copy)]
+pub(in crate::service) struct NoOldClients;
+
+/// The client library that sent `request`.
+pub(super) fn client_kind<T>(request: &Request<T>) -> ClientKind {
+    if request.metadata().contains_key(Recipient::CLUSTER_HEADER)
+        || request.metadata().contains_key(Recipient::STORE_HEADER)
+    {
         return ClientKind::Own;
     }
-    let agent = headers.get("user-agent").and_then(|agent| agent.to_str().ok());
-    // A program may put its own name first.
-    agent.and_then(|agent| agent.split(' ').map(kind_of_product).max()).unwrap_or(ClientKind::Own)
-}
-
-fn kind_of_product(product: &str) -> ClientKind {
-    let tonic = product.strip_prefix("tonic/0.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
-    match tonic {
-        Some(minor) if minor < FIRST_TONIC => ClientKind::ClientRust,
-        _ if product.starts_with("grpc-") => ClientKind::Foreign,
-        _ => ClientKind::Own,
+    let guesses = request.extensions().get::<NoOldClients>().is_none();
+    let Some(agent) = request.metadata().get("user-agent") else {
+        return if guesses { ClientKind::Own } else { ClientKind::Foreign };
+    };
+    // A program or a proxy may add its own name.
+    let products = || agent.to_str().unwrap_or_default().split(' ');
+    if products().any(|it| it.starts_with("tonic/") && !(guesses && it.starts_with(OLD_RELEASES))) {
+        ClientKind::ClientRust
+    } else if products().any(|it| it.starts_with(OLD_RELEASES)) && !products().any(|it| it.starts_with("grpc-")) {
+        ClientKind::Own
+    } else {
+        ClientKind::Foreign
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use ClientKind::{ClientRust, Foreign, Own};
+
     use super::*;
 
     #[test]
-    fn only_libraries_that_nokv_has_never_used_are_foreign() {
-        let kind_of = |agent: &str| {
-            let mut headers = MetadataMap::new();
-            headers.insert("user-agent", agent.parse().unwrap());
-            client_kind(&headers)
-        };
-        let foreign = ["grpc-go/1.63.2", "app grpc-java-netty/1.48.0", "grpc-rust/0.8 grpc-c/14.0"];
-        assert_eq!(foreign.map(kind_of), [ClientKind::Foreign; 3]);
-        assert_eq!(["tonic/0.10.2", "grpc-app tonic/0.10.2"].map(kind_of), [ClientKind::ClientRust; 2]);
-        assert_eq!(["tonic/0.14.9", "tonic/0.15.0", "tonic/1.0.0", "curl/8", ""].map(kind_of), [ClientKind::Own; 5]);
-        let mut headers = MetadataMap::new();
-        assert_eq!(client_kind(&headers), ClientKind::Own);
-        headers.insert("user-agent", "grpc-go/1.63.2".parse().unwrap());
-        headers.insert(Recipient::STORE_HEADER, "1".parse().unwrap());
-        assert_eq!(client_kind(&headers), ClientKind::Own, "NoKV's client behind a proxy");
+    fn a_client_is_foreign_unless_it_declares_itself_or_may_be_an_old_release() {
+        for (agent, guessed, unguessed) in [
+            (None, Own, Foreign),
+            (Some("tonic/0.14.9"), Own, ClientRust),
+            (Some("grpc-app tonic/0.10.2"), ClientRust, ClientRust),
+            (Some("tonic/0.15.0"), ClientRust, ClientRust),
+            (Some("tonic/1.0.0"), ClientRust, ClientRust),
+            (Some("app grpc-java-netty/1.48.0"), Foreign, Foreign),
+            (Some("connect-go/1.16"), Foreign, Foreign),
+        ] {
+            let mut request = Request::new(());
+            agent.into_iter().for_each(|agent| _ = request.metadata_mut().insert("user-agent", agent.parse().unwrap()));
+            assert_eq!(client_kind(&request), guessed, "{agent:?}");
+            request.extensions_mut().insert(NoOldClients);
+            assert_eq!(client_kind(&request), unguessed, "{agent:?}");
+            request.metadata_mut().insert(Recipient::CLUSTER_HEADER, 0.into());
+            assert_eq!(client_kind(&request), Own, "{agent:?}");
+        }
     }
 }

@@ -35,6 +35,7 @@ mod scope_tests;
 mod tests;
 mod usage;
 
+pub(super) use self::foreign_client::NoOldClients;
 pub(super) use admit::Admission;
 pub use admit::monitor_may_call;
 pub(super) use call_rights::is_of_nodes;

@@ -77,7 +77,7 @@ impl RequestScope {
     /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
-        Ok(Self { client: client_kind(request.metadata()), ..scope })
+        Ok(Self { client: client_kind(request), ..scope })
     }
 
     fn attached_to(extensions: &Extensions) -> Option<Self> {

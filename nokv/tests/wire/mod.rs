@@ -16,6 +16,7 @@ mod gc;
 mod gc_growth;
 mod get;
 mod go_client;
+mod go_mutate;
 mod hibernate;
 mod limits;
 mod memory;

@@ -124,10 +124,8 @@ impl<E: Engine> Exporter<E> {
         let (key, executor, region) = (storage.key.clone(), self.executor.clone(), context.region_id);
         // The permit goes with the work, which continues if the request is cancelled.
         let work = move || {
-            let found = executor.report_missing_value(
-                region,
-                read.execute_comparing(&Uncached(view.view), known).map_err(ExecuteError::Machine),
-            );
+            let found = read.execute_comparing(&Uncached(view.view), known).map_err(ExecuteError::Machine);
+            let found = executor.report_missing_value(region, found);
             let mut found = found.map_err(|error| BackupError::Failed(error.to_string()))?;
             let file = Some(std::mem::take(&mut found.file)).filter(|file| !file.is_empty() || found.raw.is_some());
             let name = name + &found.raw.map(|digest| digest.suffix(is_incremental)).unwrap_or_default();

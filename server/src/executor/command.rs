@@ -1,5 +1,5 @@
 //! The interface between the write sequence and Percolator's commands: the keys of each command, and its decision.
-//! A new transactional command implements [`WriteCommand`], and gets admission, latches and replication from `write.rs`.
+//! A new command implements [`WriteCommand`], and gets admission, latches and replication from `write.rs`.
 
 use bytes::Bytes;
 use nokv_engine::ReadView;

@@ -75,7 +75,7 @@ impl<E: Engine> Authorized<'_, E> {
             return Ok((reply, None));
         }
         let keys: Vec<_> = command.keys().cloned().collect();
-        Ok((reply, Box::pin(self.min_commit_ts(context, &keys)).await?))
+        Ok((reply, Box::pin(self.min_commit_ts(context, &keys, command.start_ts)).await?))
     }
 
     /// Runs a one-phase or async prewrite. A blind write waits in the queue of a conflicting pessimistic lock. Such a

@@ -1,23 +1,22 @@
-//! Stale reads: a replica serves them without asking anybody, up to the *resolved timestamp* of its region, if it has
-//! applied the entry that belongs to it.
+//! Stale reads. A replica serves reads up to the *resolved timestamp* of its region without contacting the leader, once
+//! it has applied the log index that was recorded with that timestamp.
 //!
 //! ```text
-//!   leader's store:   draw ts ──► max_ts := max(max_ts, ts) ──► in-memory locks up to ts: wait ──► applied index I
-//!                        └─ then ask the others: are you still in my term? ── a quorum is ──► (ts, I) is resolved
-//!   any replica:      read at V ≤ ts, applied ≥ I, the region's range as it was then ──► read; else ask the leader
+//!   leader:    allocate ts ──► raise max_ts to ts ──► wait for in-memory locks up to ts ──► note the applied index I
+//!                 └─ a quorum confirms the leader's term ──► (ts, I) is resolved
+//!   replica:   version ≤ ts, applied ≥ I, and the same region range ──► read locally; otherwise ask the leader
 //! ```
 //!
-//! Why no transaction ever commits at or below `ts` unseen by whoever has applied I:
-//! * one in two phases draws its commit timestamp once its locks are acknowledged. Was that before `ts` was drawn,
-//!   its lock (or what became of it) is within I, and a reader meets it; if not, its timestamp lies above `ts`;
-//! * one that chooses its commit timestamp itself was locked in memory before `max_ts` was raised, and is waited for,
-//!   or lies above `ts`;
-//! * one whose caller brings the commit timestamp is locked within I, or learns of `ts` (`commit_order/later_commit.rs`);
-//! * a later leader's lie above a timestamp that it draws once it leads (`LeaderTs`), which is after `ts` was
-//!   drawn: a quorum was still in this leader's term then.
+//! A replica that has applied I sees every transaction that commits at or below `ts`, as a lock or a commit record:
+//! * In two-phase commit, the commit timestamp is allocated after the locks are applied. If the locks are not within I,
+//!   that timestamp is above `ts`.
+//! * In one-phase and async commit, the in-memory locks were either waited for, or taken after `max_ts` was raised.
+//! * A `Mutate` has its locks within I, or is pushed above `ts` (`commit_order/later_commit.rs`).
+//! * A later leader commits above a timestamp that it allocates after its election (`LeaderTs`). That timestamp is
+//!   above `ts`, because a quorum still confirmed this leader's term after `ts` was allocated.
 //!
-//! So a resolved timestamp stays resolved, whoever leads and whatever is written. It is not stored; after a start, and
-//! for a region that nobody has read so for a while, the leader is asked first.
+//! So a resolved timestamp stays valid across leader changes. It is kept only in memory. After a restart, and in a
+//! region without recent stale reads, a replica asks the leader first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

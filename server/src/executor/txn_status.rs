@@ -1,19 +1,55 @@
-//! Status checks of transactions. The caller reads at its start timestamp and judges the lock by its current one, so
-//! both raise `max_ts`, as in TiKV: a commit timestamp that this store chooses afterwards lies above them.
+//! Status checks of transactions. The caller reads at its start timestamp and judges the lock by its current timestamp.
+//! As in TiKV, both raise `max_ts`, so that this store chooses later commit timestamps above them.
 //!
-//! An expired async commit is decided by whoever has met it, except client-rust. Its reads would wait for ever, and its
-//! `gc` and `cleanup_locks` overlook a missing lock and the primary's bound. For it, the store decides.
+//! The client that meets an expired async commit decides it, except client-rust. Its reads would wait for ever, and its
+//! `gc` and `cleanup_locks` miss an absent lock and the primary's `min_commit_ts`. For client-rust, the store decides.
 
-use nokv_engine::Engine;
+use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{
-    CheckTxnStatus, CheckTxnStatusReply, Cleanup, KeyError, LockInfo, Reply, StatusAction, Timestamp, TxnStatus,
+    CheckTxnStatus, CheckTxnStatusReply, Cleanup, Key, KeyError, KnownRecords, LockInfo, Outcome, Reply, StatusAction,
+    Timestamp, TxnStatus,
 };
 use nokv_raftstore::RequestContext;
 
-use super::{Authorized, ClientKind, ExecuteError, Rejection};
+use super::safe_point::check_at_least;
+use super::{Authorized, ClientKind, ExecuteError, Rejection, WriteCommand};
+
+/// A status check whose caller may have met no lock. Below the safe point, garbage collection may then have removed the
+/// commit record, so a missing record is an error and not a rollback.
+struct StatusQuery<'a>(&'a CheckTxnStatus);
+
+impl WriteCommand for StatusQuery<'_> {
+    type Reply = Reply<CheckTxnStatusReply>;
+
+    fn keys(&self) -> impl Iterator<Item = &Key> + Send {
+        self.0.keys()
+    }
+
+    fn reported_commit(&self, reply: &Self::Reply) -> Option<Timestamp> {
+        self.0.reported_commit(reply)
+    }
+
+    fn refuse_own(&self, lock: LockInfo) -> Option<Self::Reply> {
+        self.0.refuse_own(lock)
+    }
+
+    fn decide<V: ReadView>(
+        &self,
+        view: &V,
+        _: KnownRecords<'_>,
+        safe_point: Timestamp,
+    ) -> nokv_percolator::Result<Outcome<Self::Reply>> {
+        let Err(too_old) = check_at_least(self.0.lock_ts, safe_point) else { return self.0.execute(view) };
+        let mut outcome = self.0.execute_below(view)?;
+        if matches!(outcome.reply, Err(KeyError::TxnNotFound { .. })) {
+            outcome.reply = Err(too_old);
+        }
+        Ok(outcome)
+    }
+}
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Runs a status check.
+    /// Runs a status check. `has_met_lock` is false if the caller may be asking for a transaction's outcome.
     ///
     /// # Errors
     /// As [`Authorized::write`].
@@ -21,6 +57,7 @@ impl<E: Engine> Authorized<'_, E> {
         &self,
         context: &RequestContext,
         command: &CheckTxnStatus,
+        has_met_lock: bool,
     ) -> Result<Reply<CheckTxnStatusReply>, Rejection> {
         let seen = [command.caller_start_ts, command.current_ts].into_iter().filter(|ts| *ts != Timestamp::MAX).max();
         // A timestamp in the future is a way to force expiry. It is not refused, and raises nothing.
@@ -31,7 +68,10 @@ impl<E: Engine> Authorized<'_, E> {
         {
             return Box::pin(self.run(context, &mut &CheckTxnStatus { caller_start_ts: now, ..command.clone() })).await;
         }
-        let reply = self.run(context, &mut &*command).await?;
+        let reply = match has_met_lock {
+            true => self.run(context, &mut &*command).await?,
+            false => Box::pin(self.run(context, &mut &StatusQuery(command))).await?,
+        };
         if let Ok(CheckTxnStatusReply { status: TxnStatus::Alive(lock), .. }) = &reply
             && self.decides_for_caller(lock, command.current_ts)
         {

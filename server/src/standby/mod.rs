@@ -13,7 +13,7 @@
 //! | `service.rs` | the gRPC services |
 //!
 //! Invariants: every step may be repeated or delayed; a write is applied only under the epoch that it names; the work
-//! of a step is bounded. What clients may do under a mark is in `executor/standby.rs`.
+//! of a step is bounded. What clients may do under a mark is in `executor/admission/`.
 
 #[cfg(test)]
 mod growth_tests;

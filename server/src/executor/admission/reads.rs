@@ -172,7 +172,7 @@ impl<E: Engine> Executor<E> {
         self.view_of_range(context, &ReadPoint::snapshot(max_ts), (lower, upper), check).await
     }
 
-    /// Takes the view of a raw read, on the leader or on a follower. `check` validates the region, in addition to `keys`.
+    /// Takes the view of a raw read, on the leader or on a follower. `check` also validates the region.
     pub(in crate::executor) async fn view_to_read_raw<'k, K: Iterator<Item = &'k [u8]>>(
         &self,
         context: &RequestContext,

@@ -160,10 +160,12 @@ impl<E: Engine> Executor<E> {
     fn current_floor(&self, region: RegionId, command: &Prewrite) -> Floor {
         let reads = &self.commit_order.reads;
         let copied = reads.copied(region);
+        let found = reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default());
+        // A counter is below all reads at the cluster's timestamps. Of those, only a change feed would miss the commit.
         let read = match command.start_ts.is_counter() {
-            true if self.resolved.has_feed(region) => copied,
-            true => Timestamp::ZERO,
-            false => reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default()).at,
+            true if self.resolved.has_feed(region) => found.counter.max(copied),
+            true => found.counter,
+            false => found.at,
         };
         Floor { primary: Key::encode(&command.primary), read, copied }
     }
@@ -211,11 +213,11 @@ impl<E: Engine> Executor<E> {
 
 impl<'a, E: Engine> Authorized<'a, E> {
     /// The floor of a prewrite that has no view yet. If that view lacks one of the locks, the floor counts, even if
-    /// this attempt fails later. Without an oracle there is no floor, and programs are responsible for their timestamps.
+    /// this attempt fails later. Without an oracle, only counters have a floor: nothing limits other reads.
     pub(in crate::executor) async fn floor_on_arrival(&self, region: RegionId, command: &Prewrite) -> PendingFloor<'a> {
         let order = &self.executor.commit_order;
         let mut pending = PendingFloor { order, floor: None, place: None, recorded_under: None };
-        if !order.has_oracle() {
+        if !order.has_oracle() && !command.start_ts.is_counter() {
             return pending;
         }
         let floor = pending.floor.insert(self.current_floor(region, command));
@@ -255,7 +257,8 @@ impl<'a, E: Engine> Authorized<'a, E> {
         }
         let is_rejected = floor.as_ref().is_some_and(|floor| commit_ts <= floor.read && keys.contains(&floor.primary));
         if is_rejected && self.roll_back(context, keys, start_ts).await? {
-            return Ok(Some(if start_ts.is_counter() { CommitRejection::Counter } else { CommitRejection::TooOld }));
+            let is_behind_copy = start_ts.is_counter() && floor.is_some_and(|floor| !floor.read.is_counter());
+            return Ok(Some(if is_behind_copy { CommitRejection::Counter } else { CommitRejection::TooOld }));
         }
         if floor.is_some_and(|floor| commit_ts <= floor.copied) {
             if Box::pin(self.has_lock(context, keys, start_ts, false)).await? {
@@ -329,7 +332,7 @@ impl<'a, E: Engine> Authorized<'a, E> {
     }
 
     /// True if the transaction has a lock on one of `keys`. With `deciding`, only a two-phase primary lock counts.
-    async fn has_lock(
+    pub(super) async fn has_lock(
         &self,
         context: &RequestContext,
         keys: &[Key],

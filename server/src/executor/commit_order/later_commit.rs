@@ -89,6 +89,11 @@ impl<E: Engine> Executor<E> {
         self.client().is_some() && self.commit_order.is_cluster_ts(start_ts)
     }
 
+    /// True if the Go client's prewrites push the primary of `start_ts` above the reads of their keys.
+    pub(crate) fn pushes_primary(&self, start_ts: Timestamp) -> bool {
+        self.client().is_some() && (start_ts.is_counter() || self.commit_order.has_oracle())
+    }
+
     /// True if all stores are known to commit secondaries at the timestamp of their primary.
     async fn all_stores_follow(&self) -> bool {
         if self.commit_order.allows_later_commits
@@ -114,17 +119,21 @@ impl<E: Engine> Executor<E> {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// The lowest commit timestamp above all reads of `keys` that may have missed their applied locks. Returns `None` if
-    /// that needs a new timestamp, and the oracle does not respond.
+    /// The lowest commit timestamp above all reads of `keys` that may have missed their applied locks. Returns `None`
+    /// if that needs a new timestamp, and the oracle does not respond.
     pub(in crate::executor) async fn min_commit_ts(
         &self,
         context: &RequestContext,
         keys: &[Key],
+        start_ts: Timestamp,
     ) -> Result<Option<Timestamp>, Rejection> {
         // The view confirms that no other leader has served reads between the prewrite and this lookup.
         let (leadership, order) = (Leadership::of(&self.view_of_locks(context, keys).await?), &self.commit_order);
-        let Reads { at, turn } =
+        let Reads { at, counter, turn } =
             order.reads.of(leadership.region, keys.iter().map(Key::as_encoded), self.request.read_tag);
+        if start_ts.is_counter() {
+            return Ok(Some(counter.next()));
+        }
         let ignored = failpoint::is_on(IGNORE_EARLIER_LEADERS).then_some(Timestamp::ZERO);
         let earlier = ignored.or_else(|| order.earlier_leaders_ts(leadership));
         if let Some((earlier, newest_read)) = earlier.zip(order.oracle.turns.timestamp_after(turn)) {
@@ -149,7 +158,7 @@ impl<E: Engine> Authorized<'_, E> {
         keys: &[Key],
         (start_ts, primary): (Timestamp, &Bytes),
     ) -> Result<bool, Rejection> {
-        let min_commit_ts = self.min_commit_ts(context, keys).await?;
+        let min_commit_ts = self.min_commit_ts(context, keys, start_ts).await?;
         let min_commit_ts = min_commit_ts.ok_or(ExecuteError::ClockUnknown { region: context.region_id })?;
         if min_commit_ts <= start_ts.next() {
             return Ok(true);
@@ -175,6 +184,20 @@ impl<E: Engine> Authorized<'_, E> {
             None => Ok(self.run(context, &mut &*command).await?.map_err(NotCommitted::Key)),
             Some(rejection) => Ok(Err(NotCommitted::Rejected(rejection))),
         }
+    }
+
+    /// Like [`Authorized::commit`], for a caller that neither retries with a later timestamp nor rolls back.
+    pub(crate) async fn commit_or_roll_back(
+        &self,
+        context: &RequestContext,
+        command: &Commit,
+    ) -> Result<Result<(), NotCommitted>, Rejection> {
+        let reply = self.commit(context, command).await?;
+        let is_pushed = matches!(reply, Err(NotCommitted::Key(KeyError::CommitTsExpired { .. })));
+        if is_pushed && self.has_lock(context, &command.keys, command.start_ts, true).await? {
+            self.roll_back(context, &command.keys, command.start_ts).await?;
+        }
+        Ok(reply)
     }
 
     /// Commits keys at the timestamp of their transaction, which is at least that of `commit`. Returns that timestamp.
@@ -245,8 +268,8 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl CommitOrder {
-    /// Waits until the oracle passes a commit timestamp that it has not allocated, so that the caller's next transaction
-    /// sees the commit. A raised timestamp that the clock has reached is at most one above an allocated timestamp.
+    /// Waits until the oracle passes a commit timestamp that it has not allocated, so that the caller's next
+    /// transaction sees the commit. A raised timestamp that the clock has reached is at most an allocated one plus 1.
     ///
     /// # Errors
     /// The clock has not reached a raised timestamp in time. The commit is not undone.

@@ -27,17 +27,20 @@ const TAGS_OF_A_CLIENT: u64 = 1 << 32;
 pub(super) struct Reads {
     /// The latest read with a timestamp.
     pub(super) at: Timestamp,
+    /// The latest read with a program's own counter as its timestamp.
+    pub(super) counter: Timestamp,
     /// The latest read of the newest version.
     pub(super) turn: Turn,
 }
 
 impl Reads {
     pub(super) fn at(at: Timestamp) -> Self {
-        Self { at, turn: Turn::NONE }
+        Self { at, counter: if at.is_counter() { at } else { Timestamp::ZERO }, turn: Turn::NONE }
     }
 
     fn add(&mut self, other: Reads) {
-        (self.at, self.turn) = (self.at.max(other.at), self.turn.max(other.turn));
+        (self.at, self.counter) = (self.at.max(other.at), self.counter.max(other.counter));
+        self.turn = self.turn.max(other.turn);
     }
 }
 
@@ -81,7 +84,7 @@ pub(super) struct ReadTimestamps {
 }
 
 impl ReadTimestamps {
-    /// A table of at least `slots` slots, of 40 bytes each.
+    /// A table of at least `slots` slots, of 48 bytes each.
     pub(super) fn new(slots: usize) -> Self {
         let slots = (0..slots.next_power_of_two()).map(|_| Mutex::default()).collect();
         Self { slots, regions: Mutex::default(), whole_store: AtomicU64::new(0) }
@@ -132,7 +135,7 @@ impl ReadTimestamps {
         unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
     }
 
-    /// The floor of new locks: the region's copied timestamp, or `at_least`. No copy passes a floor until it is dropped.
+    /// The floor of new locks: the region's copied timestamp, or `at_least`. No copy passes it until it is dropped.
     pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         let mut regions = self.regions.lock();
         let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();
@@ -213,7 +216,7 @@ mod tests {
             for _ in 0..if has_room { RANGES_MAX } else { 100 } {
                 let (number, from, count) =
                     (random.random_range(1..999), random.random_range(0..8u8), random.random_range(0..4u8));
-                let newest = Reads { at: Timestamp::ZERO, turn: Turn(number) };
+                let newest = Reads { turn: Turn(number), ..Reads::default() };
                 let read = if random.random() { Reads::at(Timestamp(number)) } else { newest };
                 let reader = if count == 0 && read == newest { tag(&mut random) } else { ReadTag(0) };
                 match count {

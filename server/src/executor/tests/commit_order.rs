@@ -1,13 +1,16 @@
 //! No commit falls below a read of its keys: of the newest version, or before a caller's own commit timestamp.
 //! The oracle's timestamps begin at 100.
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use nokv_client::{OracleError, TimestampOracle};
 use nokv_engine::failpoint;
 use nokv_percolator::{CheckTxnStatus, StatusAction, TxnStatus};
 use nokv_proto::version::Version;
 use nokv_raftstore::RegionError;
 
 use super::super::commit_failpoints::IGNORE_NEWEST_READS;
-use super::super::{CommitRejection, NotCommitted};
+use super::super::{CommitRejection, NotCommitted, PrewriteTerms, RegionLocks};
 use super::held_commits::Silent;
 use super::in_memory_locks::{Oracle, commit, get, with_oracle};
 use super::*;
@@ -48,7 +51,7 @@ async fn a_reader_of_the_newest_pushes_a_lock_to_a_new_timestamp() {
         force_sync_commit: false,
         resolving_pessimistic_lock: false,
     };
-    let reply = rig.executor.unrestricted().check_txn_status(&context(1), &command).await.unwrap().unwrap();
+    let reply = rig.executor.unrestricted().check_txn_status(&context(1), &command, true).await.unwrap().unwrap();
     assert_eq!(reply.action, StatusAction::MinCommitTsPushed);
     assert!(matches!(&reply.status, TxnStatus::Alive(lock) if lock.min_commit_ts.0 > 500), "{reply:?}");
 }
@@ -87,4 +90,58 @@ async fn a_leader_locks_nothing_until_it_knows_how_far_earlier_ones_may_have_cop
     let connected = rig.executor.clone().with_oracle(Arc::new(Oracle(start_ts.into())));
     let reply = connected.prewrite(&context(1), prewrite(&["a"], start_ts), Timestamp::ZERO).await.unwrap();
     assert_eq!(reply.errors, []);
+}
+
+#[tokio::test]
+async fn a_write_that_arrives_after_a_scan_of_locks_commits_above_the_scan() {
+    let (rig, oracle) = with_oracle(ExecutorOptions::default()).await;
+    let (executor, at, keys) = (rig.executor.unrestricted(), context(1), [Key::encode(b"a")]);
+    commit(&rig.executor, "first", 10, 0).await;
+    oracle.0.store(500, Ordering::SeqCst);
+    let scan = RegionLocks { lower: Bytes::new(), upper: Bytes::new(), max_ts: Timestamp(500), limit: 10 };
+    assert_eq!(executor.scan_locks(&at, &scan).await.unwrap(), []);
+    let locks = Prewrite { min_commit_ts: Timestamp(21), ..prewrite(&["a"], 20) };
+    executor.write(&at, &locks).await.unwrap();
+    assert!(executor.push_above_reads(&at, &keys, (locks.start_ts, &locks.primary)).await.unwrap());
+    let found = executor.scan_locks(&at, &scan).await.unwrap();
+    assert!(found[0].min_commit_ts > scan.max_ts, "{found:?}");
+}
+
+/// An oracle that never responds, and counts its calls.
+#[derive(Default)]
+struct Hung(AtomicUsize);
+
+impl TimestampOracle for Hung {
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Silent.timestamps(count)
+    }
+}
+
+#[tokio::test]
+async fn a_prewrite_holds_no_latch_while_it_waits_for_placement() {
+    let is_async = CommitBy::Async { secondaries: Vec::new() };
+    for (commit_by, is_blind) in
+        [(CommitBy::TwoPhases, false), (is_async, false), (CommitBy::OnePhase, false), (CommitBy::OnePhase, true)]
+    {
+        let after_split = |region: &mut Region| region.region_epoch = Some(RegionEpoch { conf_ver: 1, version: 2 });
+        let rig = Rig::start_with_regions(ExecutorOptions::default(), after_split).await;
+        rig.raftstore.cluster_version().assume(Version::CURRENT);
+        let oracle = Arc::new(Hung::default());
+        let owner = rig.executor.clone().with_oracle(oracle.clone());
+        let command = Prewrite { commit_by, ..prewrite(&["a"], Timestamp::compose(1_000_000_000_000, 0).0) };
+        let (executor, at, key) = (owner.unrestricted(), context(1), Key::encode(b"a"));
+        let terms = PrewriteTerms { is_blind, ..PrewriteTerms::default() };
+        let mut waiting = executor.prewrite_with(&at, command.clone(), &terms).boxed();
+        // Between two polls the prewrite waits for the oracle, until its last call times out.
+        let mut waits = 0;
+        while waiting.as_mut().now_or_never().is_none() {
+            let latch = owner.latch([key.as_encoded()].into_iter()).now_or_never();
+            assert!(latch.is_some(), "{command:?}");
+            waits += usize::from(oracle.0.load(Ordering::SeqCst) > 0);
+            drop(latch);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert!(waits > 0, "{command:?}");
+    }
 }

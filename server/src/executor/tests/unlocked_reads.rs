@@ -48,7 +48,7 @@ async fn nothing_commits_below_a_read_that_left_no_lock() {
     let checked = executor.prewrite(&at, check_absent("b", 600, CommitBy::TwoPhases), Timestamp::ZERO).await.unwrap();
     assert_eq!(checked.errors, []);
     assert_eq!(commit(executor, "b", 11, 0).await.commit_ts.0, 601);
-    executor.unrestricted().check_txn_status(&at, &status(Timestamp(700))).await.unwrap().unwrap();
+    executor.unrestricted().check_txn_status(&at, &status(Timestamp(700)), true).await.unwrap().unwrap();
     assert_eq!(commit(executor, "c", 12, 0).await.commit_ts.0, 701);
 }
 
@@ -60,7 +60,7 @@ async fn such_a_read_in_the_future_drives_no_commit_there() {
     assert!(matches!(found, Err(KeyError::NotGivenOut { .. })), "{found:?}");
     let checked = executor.prewrite(&at, check_absent("a", ahead.0, CommitBy::TwoPhases), Timestamp::ZERO).await;
     assert!(matches!(checked.unwrap().errors[..], [KeyError::NotGivenOut { .. }]));
-    executor.unrestricted().check_txn_status(&at, &status(ahead)).await.unwrap().unwrap();
+    executor.unrestricted().check_txn_status(&at, &status(ahead), true).await.unwrap().unwrap();
     assert!(commit(executor, "a", 10, 0).await.commit_ts.0 < 200);
 }
 

@@ -52,6 +52,18 @@ pub(crate) async fn commit_with<E: Engine>(
     })
 }
 
+/// Like [`commit_with`], but also rolls the transaction back if its primary was pushed above the timestamp.
+pub(crate) async fn commit_or_roll_back<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: CommitRequest,
+) -> Result<CommitResponse, Status> {
+    let (context, command) = commit_command(request)?;
+    answer(executor.commit_or_roll_back(&context, &command).await, KeySpace::Transactional, |reply| match reply {
+        Ok(()) => CommitResponse::default(),
+        Err(reason) => not_committed(reason, command.commit_ts, key_error::to_wire),
+    })
+}
+
 /// Like [`commit_with`], but the request's timestamp is a lower bound. With `resolves`, a key may lack its lock.
 pub(crate) async fn commit_at_least<E: Engine>(
     executor: Authorized<'_, E>,
@@ -118,9 +130,18 @@ pub(crate) async fn batch_rollback<E: Engine>(
     })
 }
 
+/// TiKV's clients send this request only for a lock that they have met, or for their own transaction.
 pub(crate) async fn check_txn_status<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
+) -> Result<CheckTxnStatusResponse, Status> {
+    txn_status(executor, request, true).await
+}
+
+async fn txn_status<E: Engine>(
+    executor: Authorized<'_, E>,
+    request: CheckTxnStatusRequest,
+    has_met_lock: bool,
 ) -> Result<CheckTxnStatusResponse, Status> {
     let context = request_context(request.context.as_ref())?;
     check_write_key(&request.primary_key, "primary_key")?;
@@ -134,7 +155,7 @@ pub(crate) async fn check_txn_status<E: Engine>(
         force_sync_commit: request.force_sync_commit,
         resolving_pessimistic_lock: request.resolving_pessimistic_lock,
     };
-    let result = executor.check_txn_status(&context, &command).await;
+    let result = executor.check_txn_status(&context, &command, has_met_lock).await;
     answer(result, KeySpace::Transactional, |reply| {
         let reply = match reply {
             Ok(reply) => reply,
@@ -162,7 +183,7 @@ pub(crate) async fn check_or_finish_txn<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
 ) -> Result<CheckTxnStatusResponse, Status> {
-    let response = check_txn_status(executor, request.clone()).await?;
+    let response = txn_status(executor, request.clone(), false).await?;
     let start_ts = Timestamp(request.lock_ts);
     // The store's client judges the lock again by the cluster's clock, which says nothing about a counter.
     let has_expired =
@@ -175,7 +196,7 @@ pub(crate) async fn check_or_finish_txn<E: Engine>(
         info!(executor.log(), "failed to finish an abandoned async commit"; "start_ts" => start_ts.0, "why" => %error);
         return Ok(response);
     }
-    check_txn_status(executor, request).await
+    txn_status(executor, request, false).await
 }
 
 fn action(action: StatusAction) -> Action {

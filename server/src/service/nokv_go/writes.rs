@@ -8,6 +8,7 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_proto::kvrpcpb::{
     CommitRequest, CommitResponse, KeyError, PrewriteRequest, PrewriteResponse, ResolveLockRequest, ResolveLockResponse,
 };
+use tokio::time::timeout;
 use tonic::Status;
 
 use crate::executor::Authorized;
@@ -16,7 +17,7 @@ use crate::service::handlers::context::request_context;
 use crate::service::handlers::region_error::KeySpace;
 use crate::service::handlers::{key_error, prewrite, txn_write};
 
-/// How long a prewrite waits for the locks in its way, before it reports them.
+/// How long a prewrite spends on resolving conflicting locks, or on rolling back its own primary.
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn prewrite<E: Engine>(
@@ -24,7 +25,7 @@ pub(super) async fn prewrite<E: Engine>(
     mut request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
     let (start_ts, primary) = (Timestamp(request.start_version), request.primary_lock.clone());
-    if !executor.orders_commit(start_ts) || request.mutations.is_empty() {
+    if !executor.pushes_primary(start_ts) || request.mutations.is_empty() {
         return prewrite::prewrite(executor, request).await;
     }
     let context = request_context(request.context.as_ref())?;
@@ -33,6 +34,12 @@ pub(super) async fn prewrite<E: Engine>(
     request.min_commit_ts = request.min_commit_ts.max(start_ts.next().0);
     let response = prewrite_past_ended_locks(executor, request).await?;
     if response != PrewriteResponse::default() {
+        // The transaction can never commit, and its primary lock would block the program's retry until it expires.
+        let is_final = response.errors.iter().any(|error| error.conflict.is_some() || error.already_exist.is_some());
+        if is_final && !keys.contains(&Key::encode(&primary)) {
+            // After a failure the lock expires instead.
+            let _ = timeout(RESOLVE_MAX, executor.force_outcome(start_ts, &primary)).await;
+        }
         return Ok(response);
     }
     let pushed = executor.push_above_reads(&context, &keys, (start_ts, &primary)).await;
@@ -65,7 +72,7 @@ pub(super) async fn commit<E: Engine>(
     request: CommitRequest,
 ) -> Result<CommitResponse, Status> {
     if !executor.orders_commit(Timestamp(request.start_version)) {
-        return txn_write::commit_with(executor, request, key_error::to_wire).await;
+        return txn_write::commit_or_roll_back(executor, request).await;
     }
     txn_write::commit_at_least(executor, request, false, key_error::to_wire).await
 }

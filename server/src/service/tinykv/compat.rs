@@ -128,6 +128,9 @@ pub(crate) async fn check_txn_status<E: Engine>(
         {
             return Ok(tinykvpb::CheckTxnStatusResponse { lock_ttl: lock.lock_ttl.max(1), ..Default::default() });
         }
+        if !error.abort.is_empty() {
+            return Err(Status::aborted(error.abort));
+        }
         return Err(Status::internal(as_key(format!("{error:?}"))));
     }
     let kvrpcpb::CheckTxnStatusResponse { region_error, lock_ttl, commit_version, action, .. } = answer;

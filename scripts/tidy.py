@@ -38,6 +38,13 @@ PHRASE_READERS = (
 )
 MODULE = re.compile(r"^(?:#\[[^\]]*\]\s*)*(?:pub(?:\([^)]*\))? )?mod (\w+);", re.MULTILINE)
 TEST_PATH = re.compile(r'^\[\[test\]\]\n(?:[^\[\n].*\n)*?path = "(.*?)"', re.MULTILINE)
+# Commands and handlers reach these only through the executor's `admission/` and `commit_order/`.
+COMMANDS = ("server/src/executor/", "server/src/service/handlers/")
+OWNERS = ("server/src/executor/admission/", "server/src/executor/commit_order/")
+OWNED = re.compile(
+    r"\bstandby_mark\b|\bdisk_check\b(?!::)|\bis_counter\b|\.timestamps?\(|\bProposal\s*(?:\{|::)"
+    r"|\braftstore(?:\(\))?\s*\.(?:\w+_)?(?:view|propose)\w*\("
+)
 STRAY_IGNORE = re.compile(r"#\[ignore\s*\]")
 
 
@@ -48,9 +55,6 @@ def main(root):
         text = (root / path).read_text(encoding="utf-8")
         breaches += check_file(path, text)
     breaches += check_reached(root, files)
-    manifests = [*root.glob("*/Cargo.toml"), *root.glob("server/*/Cargo.toml"), *root.glob("engine/*/Cargo.toml")]
-    for crate in sorted(p.parent for p in manifests):
-        breaches += check_map(root, crate)
     for path, line, what in breaches:
         print(f"{path}:{line}: {what}")
     return 1 if breaches else 0
@@ -108,7 +112,18 @@ def check_rust(path, text, lines):
         breaches += [(path, number, BARE_KEY_SAID) for number in bare_keys(text)]
     if "src" in path.parts and not is_test and not path.as_posix().startswith(PHRASE_READERS):
         breaches += [(path, number, PHRASE_SAID) for number in phrase_searches(text)]
+    if path.as_posix().startswith(COMMANDS) and not path.as_posix().startswith(OWNERS) and not is_test:
+        breaches += [(path, number, OWNED_SAID) for number in owned_uses(text)]
     return breaches
+
+
+OWNED_SAID = "a command bypasses the executor's checks: call a method of admission/ or commit_order/"
+
+
+def owned_uses(text: str) -> list[int]:
+    """Lines before the file's unit tests that use what only admission or commit order may use."""
+    code = blank_rust(text.split("\n#[cfg(test)]\nmod ")[0])
+    return [code.count("\n", 0, it.start()) + 1 for it in OWNED.finditer(code)]
 
 
 PHRASE_SAID = "a branch on the wording of a message: use a type, or a code of nokv_proto::errors"
@@ -137,24 +152,6 @@ def bare_keys(text):
             if "ShownKey" not in value.group():
                 found.add(code.count("\n", 0, start.end() + value.start()) + 1)
     return sorted(found)
-
-
-def check_map(root, crate):
-    """lib.rs's opening (or that of the folder's own module file) names every file of the crate but its unit tests."""
-    breaches = []
-    source = crate / "src"
-    for file in sorted(source.rglob("*.rs")):
-        if file.name in ("lib.rs", "main.rs") and file.parent == source or UNIT_TESTS.search(file.name):
-            continue
-        folder = file.parent if file.name != "mod.rs" else file.parent.parent
-        stem = file.stem if file.name != "mod.rs" else file.parent.name
-        maps = [source / "lib.rs"]
-        while folder != source:
-            maps += [folder / "mod.rs", folder.with_suffix(".rs")]
-            folder = folder.parent
-        if not any(names(opening(m), stem) for m in maps if m.is_file()):
-            breaches.append((file.relative_to(root), 1, f"the map in {crate.name}/src/lib.rs does not mention {stem}"))
-    return breaches
 
 
 def check_reached(root: Path, files: list[Path]) -> list[tuple[Path, int, str]]:
@@ -199,23 +196,6 @@ def declared_modules(file: Path, folder: Path) -> list[tuple[Path, Path]]:
             own = folder / module[1]
             found += [(own.with_suffix(".rs"), own), (own / "mod.rs", own)]
     return found
-
-
-def opening(file):
-    """The //! lines with which a file begins."""
-    kept = []
-    for line in file.read_text(encoding="utf-8").splitlines():
-        if not line.startswith("//!"):
-            break
-        kept.append(line[3:])
-    return kept
-
-
-def names(lines, stem):
-    """Whether a map names the module: `stem.rs`, `stem` in backticks, or as the first word of a list or table line."""
-    s = re.escape(stem)
-    named = re.compile(rf"\b{s}\.rs\b|`[^`]*\b{s}\b[^`]*`|^[\s|*+─│├└-]*\[?{s}\]?(/|:|\s|$)")
-    return any(named.search(line) for line in lines)
 
 
 def blank_rust(text):

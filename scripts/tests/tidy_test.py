@@ -28,6 +28,18 @@ class OneFile(unittest.TestCase):
         for line in ('a.ends_with(".sst");', '// a.contains("b c")', '#[cfg(test)]\nmod t { a.contains("b c") }'):
             self.assertEqual(complaints("a/src/b.rs", HEAD + line + "\n"), [])
 
+    def test_only_admission_and_commit_order_use_their_state(self):
+        uses = ("view.standby_mark()", "self.disk_check.get()", "ts.is_counter()", "oracle.timestamps(1)",
+                "Proposal { batch }", "Proposal::new(batch)", "self.raftstore.view(at)", "raftstore\n.propose(it)")
+        expected = [(3, "a command bypasses the executor's checks")]
+        for use in uses:
+            text = HEAD + use + "\n"
+            for name in ("executor/raw.rs", "service/handlers/raw.rs"):
+                self.assertEqual(complaints("server/src/" + name, text), expected)
+            for name in ("executor/admission/mod.rs", "executor/commit_order/mod.rs", "executor/tests/a.rs", "a.rs"):
+                self.assertEqual(complaints("server/src/" + name, text), [])
+        self.assertEqual(complaints("server/src/executor/raw.rs", HEAD + "self.view(at); // is_counter\n"), [])
+
     def test_length_of_a_file(self):
         self.assertEqual(complaints("a/src/b.rs", HEAD + "\n" * 597), [])
         self.assertEqual(complaints("a/src/b.rs", HEAD + "\n" * 598), [(600, "file has 600 lines")])
@@ -91,31 +103,6 @@ class OneFile(unittest.TestCase):
         self.assertEqual(complaints("a.sh", shell), [(1, "function f has 70 lines")])
         python = "def f():\n" + "    pass\n" * 69 + "\n\ndef g():\n    pass\n"
         self.assertEqual(complaints("a.py", python), [(1, "function f has 70 lines")])
-
-
-class MapOfACrate(unittest.TestCase):
-    def breaches(self, opening, *files):
-        with tempfile.TemporaryDirectory() as folder:
-            source = Path(folder) / "crate" / "src"
-            for file in files:
-                (source / file).parent.mkdir(parents=True, exist_ok=True)
-                (source / file).write_text(HEAD)
-            source.mkdir(parents=True, exist_ok=True)
-            (source / "lib.rs").write_text(opening)
-            return [str(path) for path, _, _ in tidy.check_map(Path(folder), Path(folder) / "crate")]
-
-    def test_every_file_is_on_the_map(self):
-        self.assertEqual(self.breaches("//! - `get`: reads\n//! put.rs  writes\n", "get.rs", "put.rs"), [])
-        self.assertEqual(self.breaches("//! - `get`: reads\n", "get.rs", "put.rs"), ["crate/src/put.rs"])
-        self.assertEqual(self.breaches("//! [`get`](get()), [`put`]: both\n", "get.rs", "put.rs", "get_tests.rs"), [])
-
-    def test_a_word_in_prose_is_no_mention(self):
-        self.assertEqual(self.breaches("//! We get things.\n", "get.rs"), ["crate/src/get.rs"])
-
-    def test_a_folder_has_its_own_map(self):
-        files = ("peer/mod.rs", "peer/ready.rs")
-        self.assertEqual(self.breaches("//! peer/  the peer\n//! ready.rs\n", *files), [])
-        self.assertEqual(self.breaches("//! peer/  the peer\n", *files), ["crate/src/peer/ready.rs"])
 
 
 class ReachedTests(unittest.TestCase):

@@ -1,8 +1,8 @@
-//! What the executor counts for statistics, at the places where it counts a region's load: hot keys and transactions.
-//! Also the limit on writes per key.
+//! The executor's statistics on hot keys and transactions, and the rate limit on writes per key. The statistics are
+//! recorded at the same points as a region's load.
 //!
-//! The limit applies to a write that is about to be proposed, so a conflict or a repeated request uses none of it. It
-//! never applies to commits, rollbacks or the resolution of locks, which release keys.
+//! The limit applies only to a write that is about to be proposed, so conflicts and repeated requests do not count. The
+//! limit never applies to commits, rollbacks or lock resolution, because these commands release keys.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl From<RawSpace> for KeyKind {
 }
 
 impl<E: Engine> Executor<E> {
-    /// The same, rejecting writes of one key beyond `per_second` with `server_is_busy`; 0 = no limit.
+    /// Limits the writes of each key to `per_second`; 0 = no limit. Further writes get `server_is_busy`.
     pub fn with_writes_per_key_max(self, per_second: u32) -> Self {
         let limit = NonZeroU32::new(per_second).map(WriteLimit::new).map(Mutex::new);
         Self { activity: Arc::new(Activity { limit, ..Activity::default() }), ..self }
@@ -117,7 +117,7 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// The most frequently read keys and the most frequently written ones, not redacted.
+    /// The most frequently read keys and the most frequently written keys. The keys are not redacted.
     pub fn hot_keys(&self) -> [Vec<HotKey>; 2] {
         [&self.activity.reads, &self.activity.writes].map(|keys| keys.hottest((self.wall_clock_ms)()))
     }
@@ -131,7 +131,7 @@ impl<E: Engine> Executor<E> {
         self.activity.reads.note((kind, context.region_id), keys, &*self.wall_clock_ms);
     }
 
-    /// Attempts count: a key that most writers fail on is hot.
+    /// Failed writes also count, because a key on which most writers fail is hot.
     pub(super) fn note_writes<'k>(
         &self,
         context: &RequestContext,
@@ -144,7 +144,7 @@ impl<E: Engine> Executor<E> {
     /// Counts a write of `keys` against the limit on writes per key.
     ///
     /// # Errors
-    /// [`RegionError::ServerIsBusy`] if one of them is over the limit; none is counted then.
+    /// [`RegionError::ServerIsBusy`] if any key is over the limit. The write then counts against no key.
     pub(super) fn limit_writes<'k>(
         &self,
         kind: KeyKind,

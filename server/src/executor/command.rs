@@ -36,7 +36,7 @@ pub trait WriteCommand: Send + Sync {
         false
     }
 
-    /// The start timestamp of the transaction, if the command takes new locks. A switchover rejects new locks first.
+    /// The transaction's start timestamp, if the command takes new locks. A switchover begins by rejecting new locks.
     fn locks_for(&self) -> Option<Timestamp> {
         None
     }
@@ -88,7 +88,7 @@ impl WriteCommand for CheckTxnStatus {
         std::iter::once(&self.primary)
     }
 
-    /// A client that asks about its own transaction has lost the response to its commit.
+    /// A client that checks the status of its own transaction has lost the response to its commit.
     fn reported_commit(&self, reply: &Self::Reply) -> Option<Timestamp> {
         match reply.as_ref().ok()?.status {
             TxnStatus::Committed(commit_ts) if self.caller_start_ts == self.lock_ts => Some(commit_ts),
@@ -100,8 +100,9 @@ impl WriteCommand for CheckTxnStatus {
         (lock.start_ts == self.lock_ts).then(|| locked(lock))
     }
 
-    /// A commit record is not collected while its transaction has a lock. So a caller that has met a lock may take a
-    /// missing record for a rollback. The transaction itself may not, once its start is below the safe point.
+    /// A commit record is not garbage-collected while its transaction has a lock. So a caller that has encountered a
+    /// lock may treat a missing record as a rollback. The transaction's own client may not, if the start timestamp is
+    /// below the safe point.
     fn decide<V: ReadView>(
         &self,
         view: &V,

@@ -1,9 +1,10 @@
 //! Semi-synchronous replication on a store. The response to a commit is held until the standby confirms the commit,
 //! unless the client waits for the standby itself. Resolved timestamps advance faster while any commit waits.
 //!
-//! A region without a standby mark has no standby, so its commits need no request to placement. A leader marks its
-//! regions when it learns of the semi-synchronous mode, and until then resolves no timestamp of that mode. A change of
-//! the mode waits for resolved timestamps, and so for all marks.
+//! A region's *standby mark* records its role in replication between clusters. A region without a mark has no standby,
+//! so its commits need no request to placement. A leader marks its regions when it learns that the mode is
+//! semi-synchronous, and resolves no timestamp under that mode before then. A mode change waits for the resolved
+//! timestamps, and therefore for all marks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -26,23 +27,25 @@ use super::{Authorized, ExecuteError, Executor, Rejection};
 
 /// The maximum number of held responses. At half of this number, new transactions are rejected.
 pub(super) const HELD_MAX: usize = 8_192;
-/// How long resolved timestamps advance faster after placement reports a waiting commit. The store polls at half-time.
+/// How long resolved timestamps advance faster after placement reports a waiting commit. The store polls placement
+/// again after half of this time.
 const HURRY_FOR: Duration = Duration::from_millis(100);
 /// The polling interval while no change feed runs, and the backoff after an error.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The interval at which a store requests the replication mode, which renews its lease on the mode.
 const MODE_EVERY: Duration = Duration::from_secs(1);
-/// The epoch of the mark that a leader sets. Placement's record has at least this epoch, and closes regions above it.
+/// The epoch of the mark that a leader sets. Placement's replication record has at least this epoch, and closes regions
+/// only with higher epochs.
 const FIRST_EPOCH: u64 = 1;
 /// The number of regions that are marked concurrently.
 const MARKS_AT_ONCE: usize = 64;
-/// client-go times out 10 s after its `max_execution_duration_ms`, and only a timeout makes it report an undetermined
-/// result. So its response is held this much longer than that duration.
+/// client-go times out 10 s after its `max_execution_duration_ms`, and reports an undetermined result only after a
+/// timeout. So the store holds a response for this much longer than that duration.
 const BEYOND_CLIENT_TIMEOUT_MS: u64 = 15_000;
 /// The longest hold that a request can demand.
 const HOLD_MAX_MS: u32 = 60_000;
 
-/// The store's duty to wait for the standby on behalf of a client.
+/// Indicates that the store must wait for the standby on behalf of a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StandbyWait {
     at_least_ms: u32,
@@ -63,7 +66,7 @@ pub(super) struct SemiSync {
     confirmations: Option<Confirmations>,
     held: AtomicUsize,
     unconfirmed: AtomicU64,
-    /// The mode, as of the last response to [`Executor::watch_waiting_commits`].
+    /// True if the mode was semi-synchronous in the last response to [`Executor::watch_waiting_commits`].
     is_on: AtomicBool,
     hurry_until: Mutex<Option<Instant>>,
 }
@@ -105,14 +108,14 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(!is_async || Box::pin(confirmations.is_required(now)).await == Some(false))
     }
 
-    /// Serves a client's rollback. client-rust takes an unconfirmed commit for a failed one, and then rolls back in all
-    /// regions at once. So if commits may be held, the locks of a committed transaction are kept.
+    /// Serves a client's rollback. client-rust treats an unconfirmed commit as failed, and then rolls back in all
+    /// regions concurrently. So if commits may be held, the rollback keeps the locks of a committed transaction.
     pub(crate) async fn roll_back_uncommitted(
         &self,
         context: &RequestContext,
         command: &BatchRollback,
     ) -> Result<Reply<()>, ExecuteError> {
-        // The mark stays if the mode has changed since the commit.
+        // The mode may have changed since the commit, but the region keeps its mark.
         let holds_commits = self.wait_in(context.region_id, command.start_ts).is_some()
             || self.request.standby_wait.is_some() && self.is_marked(context.region_id);
         if holds_commits
@@ -124,7 +127,7 @@ impl<E: Engine> Authorized<'_, E> {
         self.write(context, command).await
     }
 
-    /// The primary of the prewritten locks that `command` would remove, unless it is among them.
+    /// The primary key of the prewrite locks that `command` would remove; `None` if `command` includes that key.
     async fn primary_elsewhere(
         &self,
         context: &RequestContext,
@@ -188,7 +191,7 @@ impl<E: Engine> Executor<E> {
         self.has_standby() && self.semi_sync.confirmations.as_ref().is_some_and(Confirmations::was_required)
     }
 
-    /// True unless the mode at `ts` is known not to be the semi-synchronous one.
+    /// True unless the mode at `ts` is known not to be semi-synchronous.
     pub(super) async fn needs_marks_at(&self, ts: Timestamp) -> bool {
         match &self.semi_sync.confirmations {
             Some(confirmations) => confirmations.was_required() || confirmations.is_required(ts).await != Some(false),
@@ -196,8 +199,8 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// Keeps the mode and the lease current, and marks the regions of a semi-synchronous primary. Returns if this store
-    /// has no placement.
+    /// Keeps the replication mode and its lease up to date, and marks the regions of a semi-synchronous primary
+    /// cluster. Returns only if this store has no placement.
     pub(crate) async fn follow_mode(&self) {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {
@@ -217,7 +220,7 @@ impl<E: Engine> Executor<E> {
         self.set_mark(region_id, StandbyMark { epoch: FIRST_EPOCH, ..StandbyMark::default() }).await
     }
 
-    /// Waits until a complete commit may be acknowledged: for the timeout of the mode, or `at_least`.
+    /// Waits until a finished commit may be acknowledged. The timeout is the mode's timeout, or `at_least` if longer.
     pub(crate) async fn hold_commit(&self, commit_ts: Timestamp, at_least: Duration) -> Result<(), Unconfirmed> {
         let SemiSync { confirmations: Some(confirmations), held, unconfirmed, .. } = &*self.semi_sync else {
             return Ok(());
@@ -238,7 +241,7 @@ impl<E: Engine> Executor<E> {
         outcome
     }
 
-    /// True if the mode is semi-synchronous, as far as a store with change feeds knows.
+    /// True if the mode is known to be semi-synchronous. Only a store that resolves timestamps updates this value.
     pub(crate) fn is_semi_synchronous(&self) -> bool {
         self.semi_sync.is_on.load(Ordering::Relaxed)
     }
@@ -248,7 +251,8 @@ impl<E: Engine> Executor<E> {
         self.semi_sync.hurry_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Asks placement whether commits wait, as long as this store resolves timestamps. Returns if it has no placement.
+    /// Polls placement for commits that wait for the standby, while this store resolves timestamps. Returns only if
+    /// this store has no placement.
     pub(crate) async fn watch_waiting_commits(&self) {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {

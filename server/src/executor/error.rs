@@ -66,7 +66,7 @@ pub(crate) enum Rejection {
     Fenced,
     /// The transaction began before this cluster was promoted.
     BeganOnStandby,
-    /// The request names a history of the cluster that is not known to be the current history.
+    /// The request names a cluster history (a timeline) that is not known to be the current history.
     EndedHistory,
     /// The write needs a timestamp, and placement does not respond.
     PlacementUnreachable,

@@ -1,12 +1,14 @@
-//! Requests that wait for another transaction's lock, by key, served in the order in which they came; and who waits for
-//! whom, so that a circle of transactions is found when it closes. A wait is memory alone: no thread, no latch.
+//! The lock wait queues: for each key, the requests that wait for another transaction's lock, in arrival order. The
+//! queues also form the wait-for graph, so a deadlock is detected when its cycle closes. A waiter holds only memory,
+//! and neither a thread nor a latch.
 //!
-//! A waiter puts itself into the queue and looks at the key once more before it sleeps, so that no release falls in
-//! between. Of one key only the first is woken. If it ends without the lock, it wakes the next. It is woken when the
-//! release is decided, not when that is applied, so that its lock is granted in the same log entry.
+//! A waiter joins the queue and then checks the key again before it sleeps, so it cannot miss a release. Only the first
+//! waiter of a key is woken. If that waiter leaves without the lock, it wakes the next waiter. A waiter is woken when
+//! the release is decided, not when the release is applied, so that its lock is granted in the same log entry.
 //!
-//! As in TiKV, a request for one key that has slept gets a write conflict once the key is free, unless it asks for the
-//! newest value. A request for several keys cannot ask for that, so it takes its locks and keeps its turn.
+//! As in TiKV, a single-key request that has waited gets a write conflict once the key is free, unless it requests the
+//! newest value. A request for several keys cannot request the newest values, so it acquires its locks instead of
+//! losing its position in the queue.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -33,23 +35,23 @@ use super::write::encoded;
 use super::{Authorized, ExecuteError, Executor};
 use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 
-/// A sleeping waiter looks again after this time even if nobody wakes it: the lock's time may be over, its region may
-/// have another leader, or another range.
+/// The first waiter of a key checks the key again after this time, even if it is not woken. The lock may have expired,
+/// or the region's leader or range may have changed.
 const RECHECK: Duration = Duration::from_millis(200);
 
-/// The longest wait of a blind write. Then its client learns of the lock, and can resolve it if it has expired.
+/// The longest wait of a blind write. The lock is then returned to the client, which can resolve an expired lock.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// With so many waiters on a store, blind writes do not join them: they would fill the streams that commits need.
+/// Blind writes do not wait if the store has this many waiters. They would fill the streams that commits need.
 const WAITERS_BEFORE_WRITES_MAX: usize = 512;
 
 /// The longest that a command delays its replication for the waiter that takes over its lock.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// The waits of one store.
+/// The lock wait queues of one store.
 #[derive(Debug, Default)]
 pub(super) struct LockWaits {
     next: AtomicU64,
-    /// Length of `queue`, so that who releases a lock while nobody waits takes no mutex.
+    /// The length of `queue`, so that releasing a lock takes no mutex while there are no waiters.
     count: AtomicUsize,
     queue: Mutex<BTreeMap<(Bytes, u64), Entry>>,
     /// Resource group tags of the lock requests in progress, by transaction.
@@ -71,12 +73,12 @@ impl Drop for WaitTag<'_> {
 #[derive(Debug)]
 struct Entry {
     txn: Timestamp,
-    /// Several if they hold shared locks.
+    /// The holders of the lock. Only a shared lock has several holders.
     holders: Vec<Timestamp>,
     woken: Arc<Notify>,
-    /// The circle that it would wait in for ever.
+    /// The deadlock cycle, if the detector has rejected this wait.
     refused: Option<Vec<WaitFor>>,
-    /// The highest `for_update_ts` up to which its transaction has released this key since the wait began.
+    /// The highest `for_update_ts` of a pessimistic rollback of this key by `txn` since the wait began.
     rolled_back: Option<Timestamp>,
     /// Dropping this sender resumes the command that has released the lock.
     handover: Option<oneshot::Sender<()>>,
@@ -101,21 +103,21 @@ impl Handover {
     }
 }
 
-/// A place in the queue of a key, until it is dropped.
+/// A waiter's entry in the queue of a key. Dropping this value removes the entry.
 pub(super) struct Wait<'a> {
     waits: &'a LockWaits,
     key: Bytes,
     place: u64,
     woken: Arc<Notify>,
-    /// It has the lock: the next one has nothing to look for.
+    /// The waiter has acquired the lock, so the next waiter need not be woken.
     has_lock: bool,
 }
 
 impl LockWaits {
-    /// Has `txn` wait for the `holders` of the locks on `key`.
+    /// Enqueues `txn` as a waiter for the `holders` of the locks on `key`.
     ///
     /// # Errors
-    /// A holder waits for `txn` itself, directly or through others: the circle, from `txn` on.
+    /// The deadlock cycle, starting at `txn`, if a holder waits for `txn` directly or indirectly.
     fn enter(&self, txn: Timestamp, key: Key, holders: Vec<Timestamp>) -> Result<Wait<'_>, Vec<WaitFor>> {
         let key = key.into_encoded();
         let place = self.next.fetch_add(1, Ordering::Relaxed);
@@ -133,8 +135,8 @@ impl LockWaits {
         Ok(Wait { waits: self, key, place, woken, has_lock: false })
     }
 
-    /// Has the blind write `txn` wait for `lock`. Its place and deadline are kept in `wait` between its attempts. False
-    /// if it is to make no further one.
+    /// Makes the blind write `txn` wait for `lock`. `wait` keeps the queue entry and the deadline between attempts.
+    /// Returns false if the write must not make another attempt.
     pub(super) async fn wait_to_write<'w>(
         &'w self,
         txn: Timestamp,
@@ -155,7 +157,7 @@ impl LockWaits {
         goes_on
     }
 
-    /// Who waits for whom now, and for which key.
+    /// The current edges of the wait-for graph, each with its key.
     pub(super) fn all(&self) -> Vec<WaitFor> {
         if self.count.load(Ordering::SeqCst) == 0 {
             return Vec::new();
@@ -163,7 +165,7 @@ impl LockWaits {
         self.queue.lock().iter().flat_map(waits_for).collect()
     }
 
-    /// Ends the wait of the first in a circle of transactions.
+    /// Rejects the wait of the first transaction in a deadlock cycle.
     pub(super) fn refuse(&self, circle: &[WaitFor]) {
         fail_point!(OVERLOOK_DEADLOCKS, return);
         let Some(first) = circle.first() else { return };
@@ -214,7 +216,8 @@ fn waits_for<'e>(((key, _), entry): (&(Bytes, u64), &'e Entry)) -> impl Iterator
 }
 
 impl Wait<'_> {
-    /// Notes who holds the key now, for all who wait for it. The circle, if this one was refused to wait for them.
+    /// Records the current `holders` for all waiters of the key. Returns the deadlock cycle if this wait was rejected,
+    /// and the cycle still passes through one of the holders.
     fn is_held_by(&self, holders: &[Timestamp]) -> Option<Vec<WaitFor>> {
         let mut queue = self.waits.queue.lock();
         let entry = queue.get_mut(&(self.key.clone(), self.place))?;
@@ -227,14 +230,14 @@ impl Wait<'_> {
         refused
     }
 
-    /// Notes that the lock was granted to `txn`, whose wait this was.
+    /// Records that this waiter, `txn`, has acquired the lock.
     fn ends_with_lock(&mut self, txn: Timestamp) {
         self.is_held_by(&[txn]);
         self.has_lock = true;
     }
 
-    /// Sleeps until it is woken, or up to `deadline`. The first of a key looks again before that; the others have
-    /// nothing to find as long as it is there.
+    /// Sleeps until the waiter is woken, or until `deadline`. The first waiter of a key also returns after [`RECHECK`].
+    /// Later waiters keep sleeping, because they cannot acquire the lock before the first waiter leaves.
     async fn sleep(&self, deadline: Instant) {
         loop {
             let until = deadline.min(Instant::now() + RECHECK);
@@ -264,20 +267,20 @@ impl Drop for Wait<'_> {
         self.waits.count.store(queue.len(), Ordering::SeqCst);
         drop(queue);
         if !self.has_lock {
-            // It may have been woken in the next one's place.
+            // This waiter may have consumed a wake-up that the next waiter needs.
             self.waits.for_first_waiters([&self.key[..]], |entry| entry.woken.notify_one());
         }
     }
 }
 
 impl<E: Engine> Executor<E> {
-    /// The transactions that wait here for another one's lock.
+    /// The transactions that wait on this store for another transaction's lock.
     pub fn lock_waits(&self) -> Vec<WaitFor> {
         self.lock_waits.all()
     }
 
-    /// Keeps the requests that `rollback` undoes from taking the locks that they wait for. Nobody would release those,
-    /// and on expiry each could pass to the next request that was given up.
+    /// Prevents the waiting requests that `rollback` cancels from acquiring their locks. No client would release such a
+    /// lock, and when the lock expired, it could pass to the next cancelled request.
     pub(crate) fn cancel_waits(&self, rollback: &PessimisticRollback) {
         if self.lock_waits.count.load(Ordering::SeqCst) == 0 {
             return;
@@ -304,7 +307,7 @@ impl<E: Engine> Executor<E> {
     }
 }
 
-/// What a lock request returns of its keys.
+/// What a lock request returns for its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted {
     Existence,
@@ -312,7 +315,7 @@ enum Wanted {
     NewestValue,
 }
 
-/// Waits for response memory. A request that has to wait leaves the queue, so that it does not delay those behind it.
+/// Waits for response memory. A request that must wait leaves the lock queue, so that it does not delay later waiters.
 async fn wait_for_room(answer: &mut Growing, wait: &mut Option<Wait<'_>>) -> Result<(), ExecuteError> {
     let mut room = pin!(answer.room());
     if let Some(outcome) = poll_immediate(&mut room).await {
@@ -322,11 +325,11 @@ async fn wait_for_room(answer: &mut Growing, wait: &mut Option<Wait<'_>>) -> Res
     Ok(room.await?)
 }
 
-/// A lock command, and how it waits.
+/// A pessimistic lock command, with its mode and its timeout.
 pub(crate) struct LockRequest {
     pub(crate) command: PessimisticLock,
     pub(crate) mode: LockMode,
-    /// The longest wait while others hold a key.
+    /// The longest wait for the locks of other transactions.
     pub(crate) wait_max: Duration,
 }
 
@@ -337,7 +340,7 @@ impl LockRequest {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Locks keys for a transaction. If it has to wait for its only key, which is released in time, the reply is
+    /// Locks keys for a transaction. If a single-key request waits, and the key is released in time, the reply is
     /// [`KeyError::WriteConflict`].
     pub(crate) async fn lock_keys(
         &self,
@@ -363,8 +366,8 @@ impl<E: Engine> Authorized<'_, E> {
         self.lock_in_turn(context, &mut request, Wanted::Existence, None).await
     }
 
-    /// Locks one key, even after a wait, or if it was committed after `for_update_ts`: whoever has waited for it in
-    /// vain would only come back behind the others. Returns the newest value, and with which timestamp it is locked.
+    /// Locks one key, even after a wait or after a commit above `for_update_ts`. A write conflict would only send the
+    /// retry to the back of the queue. Returns the newest value, and the `for_update_ts` of the lock.
     pub(crate) async fn lock_newest(
         &self,
         context: &RequestContext,
@@ -372,9 +375,9 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<Result<(Option<Bytes>, Timestamp), LockRefusal>, ExecuteError> {
         let reply = self.lock_in_turn(context, &mut request, Wanted::NewestValue, None).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
-        // Whoever commits next draws its timestamp above that.
+        // The next commit must allocate its timestamp above the lock's `for_update_ts`.
         self.commit_order.wait_until_passed(request.command.for_update_ts).await?;
-        // client-go prewrites with the timestamp that it asked with, and may bring no newer one.
+        // client-go prewrites with the `for_update_ts` of its request, and may send no newer timestamp.
         self.commit_order.raise_max_ts(request.command.for_update_ts);
         Ok(Ok((values.into_iter().next().flatten(), request.command.for_update_ts)))
     }
@@ -409,20 +412,20 @@ impl<E: Engine> Authorized<'_, E> {
                 if let Some(released) = &woken_from {
                     return Ok(Err(ask_again(command, released).into()));
                 }
-                // (A key without a value may have been left unlocked.)
+                // With `only_if_exists`, a key without a value may have been left unlocked.
                 if let Some(wait) = wait.as_mut().filter(|_| !command.only_if_exists && mode == LockMode::Exclusive) {
                     wait.ends_with_lock(command.start_ts);
                 }
                 return Ok(reply);
             };
             let locks = refusal.locks();
-            // Its own transaction's lock is in the way only if the user may not change it.
+            // The transaction's own lock blocks the request only if the user may not change that lock.
             let awaited = locks.first().filter(|lock| Instant::now() < deadline && lock.start_ts != command.start_ts);
             let Some(lock) = awaited else { return Ok(Err(refusal)) };
             answer.iter_mut().for_each(|answer| answer.release_room());
             let (key, holders) = (Key::encode(&lock.key), locks.iter().map(|lock| lock.start_ts).collect::<Vec<_>>());
             let Some(queued) = wait.as_ref().filter(|wait| wait.key == key.as_encoded()) else {
-                // The place behind the other key is given up first: nobody waits at two.
+                // Leave the queue of the previous key first, because a request waits in only one queue.
                 drop(wait.take());
                 match self.lock_waits.enter(command.start_ts, key, holders) {
                     Ok(entered) => wait = Some(entered),
@@ -444,7 +447,7 @@ impl<E: Engine> Authorized<'_, E> {
         }
     }
 
-    /// Locks the keys if nobody holds them, or `only_checks` that it could.
+    /// Locks the keys if no other transaction holds them. With `only_checks`, it checks the keys but takes no locks.
     async fn try_lock(
         &self,
         context: &RequestContext,
@@ -473,7 +476,7 @@ impl<E: Engine> Authorized<'_, E> {
     }
 }
 
-/// The refusal of a wait for `locks`, of which `oldest` is the first. It names the lock that is part of the circle.
+/// The deadlock error for a wait for `locks`, of which `oldest` is the first. It names the lock that is in the cycle.
 fn deadlock(oldest: &LockInfo, locks: &[LockInfo], chain: Vec<WaitFor>) -> KeyError {
     let in_circle = locks.iter().find(|lock| chain.first().is_some_and(|wait| wait.holder == lock.start_ts));
     KeyError::Deadlock { lock: in_circle.unwrap_or(oldest).clone(), chain }

@@ -1,5 +1,5 @@
 //! The executor connects Percolator, which decides commands, with raftstore, which replicates their effects. It has no
-//! gRPC code and no threads, so the simulator runs it exactly as a node does.
+//! gRPC code and no threads, so the simulator runs it exactly as a node does. A *view* is a snapshot of a region.
 //!
 //! ```text
 //!   read:   admit ──► record the read ──► wait for in-memory locks ──► view ──► check ──► Percolator ──► response
@@ -131,7 +131,7 @@ pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 /// The limits of the executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExecutorOptions {
-    /// The slots of the latch table. There are many more than `write_commands_max`, so that keys rarely share a slot.
+    /// The number of latch slots. It is much larger than `write_commands_max`, so that keys rarely share a slot.
     pub latch_slots: usize,
     /// The maximum number of writes in flight, including writes that wait for latches. More get `server_is_busy`.
     pub write_commands_max: usize,
@@ -153,8 +153,8 @@ pub struct ExecutorOptions {
     pub answer_bytes_max: usize,
     /// A read yields to the other tasks of its thread after this number of bytes.
     pub read_step_bytes: usize,
-    /// How far a timestamp that a client has made up may be ahead of the oracle's clock. Conflict checks may miss a
-    /// record of an earlier leader that is further ahead.
+    /// How far a timestamp that a client has chosen itself may be ahead of the oracle's clock. Conflict checks may miss
+    /// a record that an earlier leader wrote with a timestamp further ahead.
     pub ahead_of_clock_max: Duration,
     /// The maximum number of keys in one batch of resolved locks.
     pub resolve_keys_max: usize,
@@ -273,7 +273,7 @@ impl<E: Engine> Executor<E> {
         self
     }
 
-    /// Lets a client raise the safe point only as far as `keeper` agrees.
+    /// Sets the authority that must approve a client's request to raise the safe point.
     pub fn with_safe_point_keeper(mut self, keeper: Arc<dyn SafePointKeeper>) -> Self {
         self.cluster.safe_point_keeper = Some(keeper);
         self
@@ -313,8 +313,8 @@ impl<E: Engine> Executor<E> {
     /// Converts Percolator's result. If the error is a failure of this machine's storage, the node is notified first.
     pub(crate) fn checked<T>(&self, result: nokv_percolator::Result<T>) -> Result<T, ExecuteError> {
         result.map_err(|error| {
-            // A closed engine means that the node is already stopping. A value may be missing on all replicas, so that
-            // error would stop one leader after another.
+            // A closed engine means that the node is already stopping. A missing value must not stop the node either:
+            // it may be missing on all replicas, and would then stop one leader after another.
             if !matches!(error, MvccError::Engine(EngineError::Closed)) && !error.is_missing_value() {
                 (self.on_failure)(&error);
             }

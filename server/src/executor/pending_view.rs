@@ -1,5 +1,5 @@
-//! A read view as it will be once the pending writes of a command's keys are applied. The view may have some of them
-//! already: to repeat puts and deletions in their order changes nothing.
+//! A read view with the pending writes of a command's keys laid over it. The underlying view may already contain some
+//! of these writes. That is harmless, because repeating puts and deletions in order gives the same result.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,19 +9,19 @@ use nokv_engine::{CacheView, Cf, Cursor, KeyRange, ReadView, Result, WriteOp};
 
 use super::pending_writes::{PendingWrite, Predecessors};
 
-/// A view, and the pending writes over it. Only their effects on the latched keys are shown.
+/// A view with pending writes laid over it. Only their effects on the latched keys are visible.
 #[derive(Debug)]
 pub(super) struct PendingView<V> {
     pub(super) applied: V,
     pub(super) pending: Predecessors,
 }
 
-/// A record as a pending write leaves it; `None` if it is deleted.
+/// The key and the new value of a record that a pending write changes. The value is `None` for a deletion.
 type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<V> PendingView<V> {
-    /// The latched keys with pending writes that may have records from `start` on. A record begins with its encoded
-    /// key, and no encoded key begins with another.
+    /// The latched keys whose pending writes may have records at or after `start`. The key of a record begins with the
+    /// encoded user key, and no encoded key is a prefix of another.
     fn keys_from(&self, start: &[u8]) -> impl Iterator<Item = &(Bytes, Vec<Arc<PendingWrite>>)> {
         let keys = &self.pending.by_key;
         keys.iter().skip(keys.partition_point(|(key, _)| **key < *start && !start.starts_with(key)))
@@ -55,7 +55,7 @@ impl<V: ReadView> ReadView for PendingView<V> {
             let all = writes.iter().flat_map(|write| changes(write, cf));
             within.extend(all.filter(|(key, _)| key.starts_with(latched) && range.contains(key)));
         }
-        // The sort is stable, so the newest change of a record comes first, and stays.
+        // The sort is stable, so the newest change of a record comes first and survives the deduplication.
         within.reverse();
         within.sort_by_key(|(key, _)| *key);
         within.dedup_by_key(|(key, _)| *key);
@@ -67,19 +67,20 @@ impl<V: ReadView> ReadView for PendingView<V> {
     }
 }
 
-/// A cursor over applied records and the changes of them.
+/// A cursor that merges the applied records with the pending changes.
 ///
-/// Invariant: both sides stand on their first record at or beyond the position, in the direction of the last move.
+/// Invariant: `applied` and `at` each point to their first record at or beyond the cursor's position, in the direction
+/// of the last move.
 pub(super) struct PendingCursor<'a, C> {
     applied: C,
-    /// In key order, each key once.
+    /// Sorted by key, with one change for each key.
     changes: Vec<Change<'a>>,
     at: Option<usize>,
     is_forward: bool,
 }
 
 impl<'a, C: Cursor> PendingCursor<'a, C> {
-    /// The change that comes next, unless an applied record comes before it; true if it replaces the applied one.
+    /// The next change, unless an applied record precedes it. The flag is true if it replaces an applied record.
     fn next_change(&self) -> Option<(Change<'a>, bool)> {
         let change = *self.changes.get(self.at?)?;
         let Some(applied) = self.applied.key() else { return Some((change, false)) };

@@ -1,17 +1,17 @@
-//! Writes that are proposed and not applied yet, by key. A small write leaves its effects here and releases its
-//! latches, so that the next command on a hot key is decided at once and can share its log entry.
+//! Writes that are proposed but not applied yet, by key. A small write stores its effects here and releases its
+//! latches, so that the next command on a hot key is decided immediately and can share the write's log entry.
 //!
 //! ```text
-//!   key "k":   applied ◄── A ◄── B ◄── C          D latches k, reads A, B and C over its view, and rests on C
+//!   key "k":   applied ◄── A ◄── B ◄── C          D latches k, reads A, B and C over its view, and depends on C
 //! ```
 //!
 //! Invariants:
-//! 1. A key's queue grows only under its latch, in the order of the proposals, within one term and epoch.
-//! 2. A write is appended only if none that it rests on has failed (`nokv_raftstore::Pipelined`), so an applied write
-//!    proves that all before it in its queues are applied.
-//! 3. A write leaves its queues after it is applied and before it is answered. A command reads the queues before it
-//!    takes its view, so every earlier write is in one of them, or in both.
-//! 4. A command without effects is answered only once the writes that it has read are applied.
+//! 1. A key's queue grows only under the key's latch, in proposal order, and within one term and epoch.
+//! 2. A write is appended to the Raft log only if no write that it depends on has failed (`nokv_raftstore::Pipelined`).
+//!    So if a write is applied, all earlier writes in its queues are applied too.
+//! 3. A write leaves its queues after it is applied and before its response is sent. A command reads the queues before
+//!    it takes its view, so every earlier write is in the queues, in the view, or in both.
+//! 4. A command without effects responds only after the pending writes that it has read are applied.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,8 +27,8 @@ use parking_lot::Mutex;
 
 use super::range_latches::Pass;
 
-/// A write with more keys or bytes, or behind a longer queue, keeps its latches until it is applied. Each command
-/// reads all pending writes of its keys, and these bound that work.
+/// A write that exceeds one of these limits (keys, bytes, queue length) keeps its latches until it is applied. Each
+/// command reads all pending writes of its keys, and the limits bound that work.
 pub(super) const KEYS_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 32 << 10;
 pub(super) const QUEUE_MAX: usize = 256;
@@ -43,15 +43,15 @@ pub(super) struct PendingWrites {
 #[derive(Debug, Default)]
 struct Queue {
     writes: VecDeque<Arc<PendingWrite>>,
-    /// A write has failed, and those behind it are going to. Nothing joins until the queue has ended.
+    /// A write has failed, so the writes after it will fail too. No write is added until the queue is empty.
     is_broken: bool,
 }
 
-/// A write that is proposed.
+/// A proposed write.
 #[derive(Debug)]
 pub(super) struct PendingWrite {
     leadership: Leadership,
-    /// Empty if it keeps its latches.
+    /// Empty if the write keeps its latches.
     pub(super) batch: WriteBatch,
     progress: Mutex<Progress>,
 }
@@ -59,7 +59,7 @@ pub(super) struct PendingWrite {
 #[derive(Debug, Default)]
 struct Progress {
     state: State,
-    /// Dropped when it is applied or has failed.
+    /// These senders are dropped when the write is applied or has failed.
     waiting: Vec<oneshot::Sender<()>>,
 }
 
@@ -72,15 +72,15 @@ enum State {
     Failed,
 }
 
-/// The pending writes of a command's keys at the moment when it had latched them.
+/// The pending writes of a command's keys at the time when the command acquired its latches.
 #[derive(Debug, Default)]
 pub(super) struct Predecessors {
-    /// In the order of the keys (encoded), and of the proposals. Keys without pending writes are left out.
+    /// Sorted by encoded key, and then by proposal order. Keys without pending writes are omitted.
     pub(super) by_key: Vec<(Bytes, Vec<Arc<PendingWrite>>)>,
     is_broken: bool,
 }
 
-/// A write's place in the queues of its keys, until its outcome is known.
+/// A write's entry in the queues of its keys. The entry exists until the write's outcome is known.
 pub(super) struct Place {
     table: Arc<PendingWrites>,
     write: Arc<PendingWrite>,
@@ -106,7 +106,7 @@ impl PendingWrites {
         found
     }
 
-    /// Gives a place to `batch`, which was decided on `predecessors` under the latches of `keys`.
+    /// Enqueues `batch`, which was decided on `predecessors` under the latches of `keys`.
     pub(super) fn enter<'k>(
         self: &Arc<Self>,
         keys: impl Iterator<Item = &'k Key>,
@@ -120,7 +120,7 @@ impl PendingWrites {
             && predecessors.by_key.iter().all(|(_, writes)| writes.len() < QUEUE_MAX)
             && !batch.ops().flatten().any(|op| matches!(op, WriteOp::DeleteRange { .. }));
         if !is_small {
-            // Nobody reads its effects here, but it has to take older writes out of their queues when it is applied.
+            // No command reads a large write here, but the write must dequeue older writes when it is applied.
             keys = predecessors.by_key.iter().map(|(key, _)| key.clone()).collect();
         }
         keys.sort_unstable();
@@ -142,7 +142,7 @@ impl PendingWrites {
 }
 
 impl PendingWrite {
-    /// Waits for its outcome. True if it is applied.
+    /// Waits for the write's outcome. Returns true if the write is applied.
     async fn outcome(&self) -> bool {
         let (ends, ended) = oneshot::channel();
         {
@@ -163,12 +163,12 @@ impl Predecessors {
         self.by_key.is_empty()
     }
 
-    /// True if a command may be decided on them and on a view under `leadership`.
+    /// True if a command may be decided on these writes together with a view taken under `leadership`.
     pub(super) fn continue_under(&self, leadership: Leadership) -> bool {
         !self.is_broken && self.newest().all(|write| write.leadership == leadership)
     }
 
-    /// Waits for the outcome of each. True if all are applied.
+    /// Waits for the outcome of each write. Returns true if all writes are applied.
     pub(super) async fn outcome(&self) -> bool {
         let mut all_applied = true;
         for (_, writes) in &self.by_key {
@@ -188,13 +188,13 @@ impl Predecessors {
 }
 
 impl Place {
-    /// Keeps range deletions waiting until the write has left its queues, where it would hide them.
+    /// Blocks range deletions until the write has left its queues. A queued write would hide the deletion of its keys.
     pub(super) fn holding(mut self, pass: Pass) -> Self {
         self.pass = Some(pass);
         self
     }
 
-    /// True if later commands do not find the write's effects, and have to wait until it is applied.
+    /// True if later commands cannot read the write from the queues, and must wait until the write is applied.
     pub(super) fn keeps_latches(&self) -> bool {
         self.keeps_latches
     }
@@ -202,7 +202,7 @@ impl Place {
     fn leave(&self, queue: &mut Queue) {
         let Some(at) = queue.writes.iter().position(|write| Arc::ptr_eq(write, &self.write)) else { return };
         if self.is_applied {
-            // Outcomes may be delivered out of order. An older write that stayed would hide this one's effects.
+            // Outcomes may arrive out of order. An older write left in the queue would hide this write's effects.
             queue.writes.drain(..=at);
         } else {
             queue.writes.remove(at);
@@ -239,7 +239,7 @@ impl Drop for Place {
         drop(queues);
         let state = if self.is_applied { State::Applied } else { State::Failed };
         let before = std::mem::replace(&mut *self.write.progress.lock(), Progress { state, waiting: Vec::new() });
-        // Dropping the senders wakes who waits, outside of the mutex.
+        // Dropping the senders wakes the waiters, after the mutex is released.
         drop(before);
     }
 }

@@ -149,7 +149,7 @@ impl Plan for TwoPhase<'_> {
         let mut options = PrewriteOptions::new(order.known_records(basis.leader_ts), self.constraints);
         options.copied_ts = copied.as_deref().copied().filter(|ts| *ts > command.start_ts).unwrap_or_default();
         let outcome = executor.checked(command.execute_with(&basis.view, options))?;
-        // The new locks would not account for the copies that earlier leaders have served.
+        // The new locks would lack the timestamp up to which earlier leaders may have copied the region.
         if copied.is_some() && earlier.is_none() && !outcome.batch.is_empty() && command.changed_keys().next().is_some()
         {
             return Err(Rejection::PlacementUnreachable);
@@ -165,7 +165,7 @@ struct Choosing<'a> {
     terms: &'a PrewriteTerms,
     /// The in-memory locks; `None` if the prewrite must fall back to two-phase commit.
     announced: Option<InMemoryLockGuard>,
-    /// The store knows the reads of earlier leaders, and the clock has reached the timestamp that it would choose.
+    /// True if the reads of earlier leaders are known, and the clock has reached the timestamp that would be chosen.
     is_ready: bool,
 }
 
@@ -281,7 +281,7 @@ impl WriteCommand for Prewrite {
     }
 }
 
-/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other.
+/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other prewrite.
 fn reject_below<V: ReadView>(
     command: &Prewrite,
     view: &V,

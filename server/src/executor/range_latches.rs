@@ -1,10 +1,11 @@
-//! Latches on ranges, which order a range deletion with the commands that decide on its keys.
+//! Range latches order a range deletion with the commands on keys in that range.
 //!
-//! A command holds a [`Pass`] of its region from before its latches until its write has an outcome. A deletion waits
-//! for all passes that exist, and no new one is given for keys of its range until it drops its [`RangeLatch`].
+//! A command acquires a [`Pass`] for its region before its latches, and holds the pass until the outcome of its write
+//! is known. A deletion waits for all existing passes of the region. A command with keys in the range then gets no pass
+//! until the deletion drops its [`RangeLatch`].
 //!
-//! Regions need no order between them: a write that was decided before a split or a merge is applied before it, or
-//! never.
+//! No ordering is needed across regions. A write that was decided before a split or a merge is either applied before
+//! that split or merge, or never applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +21,12 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::Executor;
 
-/// Number of regions at which those without a pass or a latch are forgotten.
+/// When the table has this many regions, the regions without a pass or a latch are removed.
 const REGIONS_MAX: usize = 1 << 16;
 
 type OfRegion = Arc<RwLock<Vec<Latched>>>;
 
-/// While it exists, no range of the region is latched anew.
+/// A shared guard. While it exists, no new range latch is granted in the region.
 pub(super) type Pass = OwnedRwLockReadGuard<Vec<Latched>>;
 
 /// The range latches of one store.
@@ -34,12 +35,12 @@ pub(super) struct RangeLatches {
     regions: Mutex<BTreeMap<RegionId, OfRegion>>,
 }
 
-/// A range that is latched, or was.
+/// A latched range. The entry may remain after its latch is released.
 #[derive(Debug)]
 pub(super) struct Latched {
     lower: Bytes,
     upper: Bytes,
-    /// Locked until the latch is dropped. Unlike a `watch`, it wakes its waiters in order, so simulations replay.
+    /// Locked until the latch is dropped. Unlike a `watch`, it wakes waiters in order, so simulations are repeatable.
     released: Arc<RwLock<()>>,
 }
 
@@ -98,7 +99,7 @@ impl RangeLatches {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Waits for the deletions of ranges in which a command `has_keys`.
+    /// Acquires a pass. Waits for the deletion of each range for which `has_keys` is true.
     pub(super) async fn pass_ranges(
         &self,
         region: RegionId,
@@ -109,11 +110,11 @@ impl<E: Engine> Executor<E> {
         if let Some(pass) = at_once.filter(|pass| !pass.iter().any(is_in_the_way)) {
             return Ok(pass);
         }
-        // In a box, so that other commands pay nothing for it.
+        // The box keeps this rare path out of the future of every command.
         self.wait_for_keys(self.range_latches.pass(region, is_in_the_way)).boxed().await
     }
 
-    /// Latches a range. A view that is taken afterwards shows every write that was decided on its keys.
+    /// Latches a range. A view that is taken afterwards contains every earlier write to the keys in that range.
     pub(super) async fn latch_range(
         &self,
         region: RegionId,

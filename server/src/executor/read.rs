@@ -49,7 +49,7 @@ struct Scanning<V> {
     view: RegionView<V>,
     /// The part that remains to be read.
     rest: RegionScan,
-    /// The range that is read afterwards, if the scan passes over hidden keys.
+    /// The range to read next, if the scan skips a range of hidden keys.
     then: Option<(Bytes, Bytes)>,
     step_bytes: usize,
     pairs: Vec<Pair>,
@@ -179,7 +179,7 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(Ok(pairs))
     }
 
-    /// Reads the region's part of a range. A foreign client does not see the keys of spaces.
+    /// Reads the region's part of a range. A foreign client does not see NoKV's reserved keys; see `own_keys.rs`.
     pub(crate) async fn read_range(
         &self,
         context: &RequestContext,

@@ -1,4 +1,4 @@
-//! The caller of a request, and what the request says besides its command. The service decodes both once.
+//! The caller of a request, and the request's properties other than its command. The service decodes both once.
 //! Transactional commands run on an [`Authorized`] executor, because their results depend on both.
 
 use std::fmt;
@@ -17,7 +17,7 @@ pub(crate) enum ClientKind {
     /// NoKV's Rust client.
     #[default]
     Own,
-    /// A client that does not know about spaces.
+    /// Another client, which does not know about NoKV's reserved keys.
     Foreign,
     /// TiKV's Rust client, or a binding of that client. It is also foreign.
     ClientRust,

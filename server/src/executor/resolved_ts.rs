@@ -2,7 +2,7 @@
 //! it has applied the log index that was recorded with that timestamp.
 //!
 //! ```text
-//!   leader:    allocate ts ──► raise max_ts to ts ──► wait for in-memory locks up to ts ──► note the applied index I
+//!   leader:    allocate ts ──► raise max_ts to ts ──► wait for in-memory locks up to ts ──► record applied index I
 //!                 └─ a quorum confirms the leader's term ──► (ts, I) is resolved
 //!   replica:   version ≤ ts, applied ≥ I, and the same region range ──► read locally; otherwise ask the leader
 //! ```
@@ -35,47 +35,47 @@ use tokio::time::Instant;
 use super::Executor;
 use super::commit_failpoints::IGNORE_RESOLVED_READS;
 
-/// How long a region's timestamps are resolved after a read last had to ask its leader.
+/// How long a region's resolved timestamp keeps advancing after a stale read or a change feed last requested it.
 const WANTED_FOR: Duration = Duration::from_secs(600);
-/// How long a region counts as having a change feed after one has last asked for its resolved timestamp.
+/// How long a region counts as having a change feed after a feed last requested its resolved timestamp.
 const FOLLOWED_FOR: Duration = Duration::from_secs(5);
 
-/// The resolved timestamp of a region: up to it, a replica may serve reads alone.
+/// The resolved timestamp of a region. A replica may serve reads up to this timestamp without contacting the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResolvedTs {
     /// The timestamp.
     pub ts: Timestamp,
-    /// What a replica has to have applied.
+    /// The log index that a replica must have applied.
     pub index: u64,
-    /// The version of the region's epoch; of another range nothing is known.
+    /// The version of the region's epoch. The timestamp is not valid for any other version, whose range may differ.
     pub version: u64,
 }
 
-/// A timestamp on which a store believes to be the leader, and has to ask the others.
+/// A candidate resolved timestamp. It becomes valid when a quorum confirms that this store is still the leader.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// Where it stands.
+    /// The leader's term and applied index.
     pub standing: Standing,
-    /// What is resolved if that is so.
+    /// The resolved timestamp, if a quorum confirms the term.
     pub resolved: ResolvedTs,
 }
 
-/// What a store knows of its replicas' regions, and which of those that it leads are wanted.
+/// The resolved timestamps of a store's replicas, and the regions for which resolved timestamps are requested.
 #[derive(Debug, Default)]
 pub(super) struct ResolvedTimestamps {
     known: Mutex<BTreeMap<RegionId, ResolvedTs>>,
     wanted: Mutex<BTreeMap<RegionId, Instant>>,
-    /// When a change feed asked last.
+    /// The time of the last request by a change feed.
     followed: Mutex<BTreeMap<RegionId, Instant>>,
-    /// Range deletions and restore steps in flight: a guard has a clone of its region's entry.
+    /// The range deletions and restore steps in flight. Each of them holds a clone of its region's entry as a guard.
     history_changes: Mutex<BTreeMap<RegionId, Arc<()>>>,
-    /// Notified when a feed cannot start until the next turn.
+    /// Notified when a feed cannot start until the next round of the resolved-timestamp worker.
     awaited: Notify,
     /// The regions of those feeds.
     starting: Mutex<BTreeSet<RegionId>>,
-    /// Notified after each turn.
+    /// Notified after each round that had claims to confirm.
     started: Notify,
-    /// Notified after each turn for all regions.
+    /// Like `started`, but only for rounds that cover all requested regions.
     advanced: Notify,
 }
 
@@ -96,7 +96,7 @@ impl ResolvedTimestamps {
         !self.wanted.lock().is_empty()
     }
 
-    /// In ascending order.
+    /// The requested regions, in ascending order. Expired requests are removed.
     fn wanted(&self) -> Vec<RegionId> {
         let mut wanted = self.wanted.lock();
         wanted.retain(|_, since| since.elapsed() < WANTED_FOR);
@@ -110,8 +110,8 @@ impl<E: Engine> Executor<E> {
         self.resolved.known.lock().get(&region).copied()
     }
 
-    /// The lowest resolved timestamp of the replicas here that hold keys of this range; 0 = none is resolved. Regions
-    /// that nobody reads in the past do not count: a read of theirs asks the leader, and is as right.
+    /// The lowest resolved timestamp of this store's replicas that overlap `range`; 0 if there is none. Regions without
+    /// recent stale reads or feeds are ignored. A read of such a region contacts the leader, and is still correct.
     pub fn safe_ts(&self, range: KeyRange<'_>) -> Timestamp {
         let known = self.resolved.known.lock();
         let overlaps = |region: RegionId| {
@@ -120,14 +120,14 @@ impl<E: Engine> Executor<E> {
             let is_before = |end: &[u8], start: &[u8]| !end.is_empty() && end <= start;
             Some(!is_before(held.end, range.start) && !is_before(range.end, held.start))
         };
-        // What nobody has wanted for long stands still.
+        // The resolved timestamp of a region without recent requests does not advance.
         let wanted = self.resolved.wanted();
         let is_kept_new = |region: &RegionId| wanted.binary_search(region).is_ok() && overlaps(*region) == Some(true);
         let resolved = known.iter().filter(|(region, _)| is_kept_new(region));
         resolved.map(|(_, resolved)| resolved.ts).min().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Takes in a region's resolved timestamp from its leader.
+    /// Records a resolved timestamp from the region's leader.
     pub fn update_resolved_ts(&self, region: RegionId, resolved: ResolvedTs) {
         if self.raftstore.region(region).is_none() {
             return;
@@ -139,8 +139,8 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// Keeps the resolved timestamp of a region advancing, and returns it if it belongs to `version` of the epoch.
-    /// Otherwise a turn for this region begins at once.
+    /// Keeps the resolved timestamp of a region advancing, and returns that timestamp if it belongs to epoch `version`.
+    /// Otherwise a round for this region starts immediately.
     pub(crate) fn follow_resolved_ts(&self, region: RegionId, version: u64) -> Option<ResolvedTs> {
         self.resolved.want(region);
         self.resolved.followed.lock().insert(region, Instant::now());
@@ -157,7 +157,7 @@ impl<E: Engine> Executor<E> {
         &self.resolved.awaited
     }
 
-    /// Notified when such a feed may have got it.
+    /// Notified when a waiting feed may have received its first resolved timestamp.
     pub(crate) fn resolved_ts_started(&self) -> &Notify {
         &self.resolved.started
     }
@@ -167,38 +167,39 @@ impl<E: Engine> Executor<E> {
         &self.resolved.advanced
     }
 
-    /// Stops the resolved timestamp of a region until the guard is dropped. An entry that raises the history number
-    /// takes it before it draws its timestamp, and keeps it until it is applied. So a feed that has not seen the entry
-    /// stands below the new number, and notices it when it resumes.
+    /// Keeps the resolved timestamp of a region from advancing until the guard is dropped. A command that raises the
+    /// history number takes the guard before it allocates its timestamp, and holds the guard until its entry is
+    /// applied. So a feed that has not seen the entry has a position below the new number, and detects the change on
+    /// resuming.
     pub(super) fn pause_resolved_ts(&self, region: RegionId) -> Arc<()> {
         let mut changes = self.resolved.history_changes.lock();
         changes.retain(|_, guards| Arc::strong_count(guards) > 1);
         changes.entry(region).or_default().clone()
     }
 
-    /// Forgets regions that are not here any more.
+    /// Removes the state of regions that have left this store.
     pub fn prune_resolved_ts(&self) {
         self.resolved.known.lock().retain(|region, _| self.raftstore.region(*region).is_some());
         self.resolved.followed.lock().retain(|_, at| at.elapsed() < FOLLOWED_FOR);
         self.commit_order.retain(|region| self.raftstore.region(region).is_some());
     }
 
-    /// Somebody reads a region in the past that this store leads.
+    /// Requests resolved timestamps for a region that this store leads, if the request is a stale read.
     pub(super) fn request_resolved_ts(&self, context: &RequestContext) {
         if context.stale_read {
             self.resolved.want(context.region_id);
         }
     }
 
-    /// Chooses a timestamp, and returns for every region that is wanted and led here what a replica would have to have
-    /// applied to be read at it. Nothing is resolved yet: see [`Standing::is_quorum`], to be asked of the other stores
-    /// after this. Nobody wants anything, or there are no timestamps to be had: none.
+    /// Allocates a timestamp, and returns a claim for each requested region that this store leads. A claim is not
+    /// resolved until the other stores confirm it after this call; see [`Standing::is_quorum`]. Returns no claims if no
+    /// region is requested, or if the oracle is unavailable.
     pub async fn claim(&self) -> Vec<Claim> {
         self.resolved.starting.lock().clear();
         self.claim_regions(self.resolved.wanted()).await
     }
 
-    /// The same for the regions in which a feed waits for its first resolved timestamp.
+    /// Like [`Executor::claim`], for the regions in which a feed waits for its first resolved timestamp.
     pub(crate) async fn claim_starting(&self) -> Vec<Claim> {
         let starting = std::mem::take(&mut *self.resolved.starting.lock());
         self.claim_regions(starting.into_iter().collect()).await

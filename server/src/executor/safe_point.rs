@@ -1,10 +1,10 @@
-//! The safe point: below it, old versions and rollback marks may be gone, so whoever would read there, or begin to
-//! write there, is refused.
+//! The GC safe point. Old versions and rollback records below the safe point may have been removed, so a read below it
+//! is rejected, and so is a new write of a transaction that started below it.
 //!
-//! It is looked at *after* the view was taken: what is missing from a view was removed after the safe point was raised.
+//! The safe point is checked *after* the view is taken, because versions are removed only after it has advanced.
 //!
-//! A client that wants it to rise is asked for nothing; the cluster is: its placement knows what named snapshots and
-//! services still read. Where there is none, the safe point only has to lie in the past of those who draw timestamps.
+//! When a client raises the safe point, the store validates the value with placement, which knows the timestamps that
+//! named snapshots and services still read. Without placement, the safe point only has to be in the past.
 
 use futures_util::future::BoxFuture;
 use nokv_engine::failpoint::{self, READ_BELOW_SAFE_POINT};
@@ -18,24 +18,24 @@ use super::admission::write_is_pending;
 use super::{ExecuteError, Executor};
 use crate::blocking;
 
-/// A bug for the simulator to plant: an idle region is taken to have no locks.
+/// A bug that the simulator can inject: an idle region is assumed to have no locks.
 #[doc(hidden)]
 pub const OVERLOOK_IDLE_LOCKS: &str = "overlook the locks of idle regions";
 
-/// Without a source of timestamps, how far a safe point may lie ahead of this machine's clock.
+/// How far a safe point may be ahead of this machine's clock, if the store has no oracle.
 const AHEAD_OF_CLOCK_MS_MAX: u64 = 60_000;
 
-/// Knows for the whole cluster how far the safe point may rise.
+/// Decides for the whole cluster how far the safe point may advance.
 pub trait SafePointKeeper: Send + Sync + 'static {
-    /// Has the cluster's safe point rise to `target`, if nobody needs what is older. From then on nobody can hold
-    /// anything below it.
+    /// Raises the cluster's safe point to `target`, unless a snapshot or a service needs older versions. Afterwards, no
+    /// hold can be placed below `target`.
     fn agree(&self, target: Timestamp) -> BoxFuture<'_, Result<(), SafePointRefusal>>;
 }
 
-/// Why a safe point may not be raised so far.
+/// Why a new safe point is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SafePointRefusal {
-    /// No transaction has a timestamp from there yet: every read would be refused. Give an older one.
+    /// The safe point is in the future, so every read would be rejected. Specify an older safe point.
     #[error(
         "safe point {asked} is in the future; specify one that is not later than the start of any running transaction"
     )]
@@ -43,22 +43,23 @@ pub enum SafePointRefusal {
         /// What was asked for.
         asked: Timestamp,
     },
-    /// Somebody needs what is older. Go no further than this, or end what holds it.
+    /// A named snapshot or a service needs older versions. Specify at most `held_at`, or remove the hold.
     #[error("safe point {asked} is blocked at {held_at} by a named snapshot or a service; see `nokv cluster status`")]
     Held {
         /// What was asked for.
         asked: Timestamp,
-        /// How far it may rise.
+        /// The highest safe point that is allowed.
         held_at: Timestamp,
     },
-    /// Whoever knows does not answer. Ask again.
+    /// Placement or the oracle does not respond. Retry the request.
     #[error("cannot validate the new safe point: {0}")]
     NotKnown(String),
 }
 
 impl<E: Engine> Executor<E> {
-    /// Raises the safe point of a region on a client's word, if the cluster agrees; see
-    /// [`Executor::raise_safe_point`]. `clock_ms` is what this machine's clock shows, for want of anything better.
+    /// Raises the safe point of a region at a client's request, if the cluster agrees; see
+    /// [`Executor::raise_safe_point`]. `clock_ms` is this machine's clock, which is used only if the store has neither
+    /// placement nor an oracle.
     ///
     /// # Errors
     /// See [`ExecuteError`].
@@ -75,8 +76,8 @@ impl<E: Engine> Executor<E> {
         self.raise_safe_point(context, safe_point).await.map(Ok)
     }
 
-    /// The idle replicas of this store, without the leaders that may have a lock below `safe_point`. Like
-    /// [`Executor::scan_locks`], it counts as a read there.
+    /// The idle replicas of this store, except the leaders that may have a lock below `safe_point`. Like
+    /// [`Executor::scan_locks`], this call is recorded as a read, just below `safe_point`.
     pub(crate) async fn idle_without_locks(&self, safe_point: Timestamp) -> Result<Vec<IdleReplica>, ExecuteError> {
         let max_ts = Timestamp(safe_point.0.saturating_sub(1));
         if self.commit_order.wait_for_clock(max_ts).await.is_err() {
@@ -138,41 +139,42 @@ impl<E: Engine> Executor<E> {
             let unavailable = || SafePointRefusal::NotKnown("the timestamp server is not responding".to_owned());
             target < self.commit_order.allocate().await.ok_or_else(unavailable)?
         } else {
-            // Where timestamps come from is the clients' affair: what was read here shows how far they have come.
+            // The clients supply their own timestamps, and `max_ts` shows how far those timestamps have advanced.
             target <= self.commit_order.max_ts()
                 || target.physical_ms() <= clock_ms.saturating_add(AHEAD_OF_CLOCK_MS_MAX)
         };
         if is_past { Ok(()) } else { Err(SafePointRefusal::Ahead { asked: target }) }
     }
 
-    /// The safe point of this store; zero = there has never been one.
+    /// The safe point of this store; zero if none has ever been set.
     pub fn safe_point(&self) -> Timestamp {
         Timestamp(self.raftstore.safe_point())
     }
 
-    /// Raises the safe point in the log of a region. When this resolves, neither this store nor any later leader of the
-    /// region, after whatever restarts, answers from below it. A number that is not above the safe point is fine.
+    /// Raises the safe point through the Raft log of a region. After this call, neither this store nor any later leader
+    /// of the region serves a read below the safe point, even after a restart. A value at or below the current safe
+    /// point is not an error.
     ///
-    /// Whoever calls has ended all transactions from below it, on all regions, and knows that no transaction still
-    /// draws timestamps below it. For clients there is [`Executor::accept_safe_point`].
+    /// The caller must have resolved all transactions below the safe point in all regions, and must know that no
+    /// transaction still allocates timestamps below it. Client requests use [`Executor::accept_safe_point`].
     ///
     /// # Errors
     /// See [`ExecuteError`].
     pub async fn raise_safe_point(&self, context: &RequestContext, safe_point: Timestamp) -> Result<(), ExecuteError> {
         self.admit(context, [])?;
-        // The store's, if that is higher: another region has heard of it, and this one will have to.
+        // The store's safe point may be higher, because of another region. This region must then record that value too.
         let number = safe_point.max(self.safe_point());
         Ok(self.raftstore.raise_safe_point(context.region_id, number.0).await?)
     }
 }
 
-/// Whether one step of a scan shows that `region` has no lock up to `max_ts`.
+/// True if one step of a lock scan proves that `region` has no lock up to `max_ts`.
 fn is_unlocked(view: &impl ReadView, region: &Region, max_ts: Timestamp) -> Result<bool, MvccError> {
     let found = ScanLock { range: region.range(), max_ts, limit: 1 }.execute(view)?;
     Ok((found.locks.is_empty() && found.resume_at.is_none()) || failpoint::is_on(OVERLOOK_IDLE_LOCKS))
 }
 
-/// Refuses what comes from below `safe_point`.
+/// Rejects a timestamp below `safe_point`.
 pub(super) fn check_at_least(ts: Timestamp, safe_point: Timestamp) -> Reply<()> {
     if ts < safe_point && !failpoint::is_on(READ_BELOW_SAFE_POINT) {
         return Err(KeyError::BelowSafePoint { ts, safe_point });

@@ -80,8 +80,8 @@ impl<E: Engine> Executor<E> {
         self.unrestricted().prewrite(context, command, max_commit_ts).await
     }
 
-    /// Locks keys in exclusive mode, without permission checks. It waits for up to `wait_max` while others hold them,
-    /// and replies with a write conflict if it has waited for its only key.
+    /// Locks keys in exclusive mode, without permission checks. Waits up to `wait_max` for other transactions' locks. A
+    /// single-key request that has waited gets a write conflict.
     ///
     /// # Errors
     /// As [`Authorized::write`].
@@ -95,8 +95,8 @@ impl<E: Engine> Executor<E> {
         Ok(self.unrestricted().lock_keys(context, request).await?.map_err(|refusal| refusal.error))
     }
 
-    /// The same for one key, which is locked even after a wait, or if it was committed after `for_update_ts`. Returns
-    /// the newest value, and with which timestamp it is locked.
+    /// Like [`Executor::lock_keys`] for one key, but locks the key even after a wait or after a commit above
+    /// `for_update_ts`. Returns the newest value, and the `for_update_ts` of the lock.
     ///
     /// # Errors
     /// As [`Authorized::write`].

@@ -19,7 +19,8 @@ use super::{Authorized, ExecuteError, Executor, Rejection, WritableKeys, WriteCo
 use crate::slow_log::stages;
 use crate::statistics::KeyKind;
 
-/// How often a command releases its latches to call the oracle. Other writes of a hot key may use up each response.
+/// The maximum number of times that a command releases its latches to call the oracle. A limit is needed because other
+/// writes of a hot key may use up the timestamps of each response.
 const ORACLE_CALLS_MAX: u32 = 8;
 
 /// How a command is decided. Its methods run under the command's latches, and cannot wait.
@@ -28,8 +29,9 @@ pub(super) trait Plan: Send {
 
     fn command(&self) -> &Self::Command;
 
-    /// Prepares the decision, and returns what it still needs from the oracle. The sequence then releases the latches,
-    /// calls the oracle, and starts again. If the oracle fails, the command is decided without the response.
+    /// Prepares the decision, and returns a request if the decision needs the oracle. The write sequence then releases
+    /// the latches, calls the oracle, and starts again. If the oracle fails, the command is decided without its
+    /// response.
     fn prepare<E: Engine>(&mut self, _executor: &Executor<E>, _leadership: Leadership) -> Option<OracleRequest> {
         None
     }
@@ -233,8 +235,9 @@ impl<E: Engine> Executor<E> {
     }
 }
 
-/// The reply to a command that would change a lock which names a key that the caller may not write. The service treats
-/// that reply like any other conflicting lock, and hides the lock. The latches keep a later prewrite out.
+/// The reply that rejects a command because it would change a lock that names a key which the caller may not write. The
+/// service treats that lock like any other conflicting lock, and hides it. The command's latches must be held, so that
+/// no prewrite adds a lock after this check.
 pub(super) fn reject_foreign_lock<C: WriteCommand>(
     writable: WritableKeys,
     view: &impl ReadView,

@@ -1,5 +1,5 @@
-//! A connection that can be given up from outside: the server then ends it as if it had broken.
-//! It also counts what the client takes.
+//! A connection that another task can close. The server then treats the connection as broken.
+//! The connection also counts the bytes that are sent to the client.
 
 use std::io;
 use std::pin::Pin;
@@ -13,12 +13,12 @@ use tonic::transport::server::Connected;
 
 use super::Connection;
 
-/// What a client has taken, and whether that is enough.
+/// The number of bytes sent to a client, and whether its connection must be closed.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     bytes: AtomicU64,
     is_given_up: AtomicBool,
-    /// The server always waits for what the client says next.
+    /// Wakes the server's read of the connection. The server always has a read pending.
     reader: AtomicWaker,
 }
 
@@ -27,7 +27,7 @@ impl Taken {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// The client has taken so many more.
+    /// Records that `bytes` more were sent to the client.
     pub(super) fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -50,12 +50,12 @@ pub(crate) struct ClosableStream<S> {
 }
 
 impl<S> ClosableStream<S> {
-    /// `inner`, until `connection` is given up.
+    /// Wraps `inner`. Reads fail once `connection` is closed.
     pub(crate) fn new(inner: S, connection: Arc<Connection>) -> Self {
         Self { inner, connection }
     }
 
-    /// Whose it is.
+    /// The state of this connection.
     pub(crate) fn connection(&self) -> &Arc<Connection> {
         &self.connection
     }

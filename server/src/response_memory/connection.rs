@@ -1,6 +1,5 @@
-//! A connection: who is at its other end, and its part of the memory of responses. That part has no size of its own: a
-//! connection may take as much as it leaves to the others, so that one alone has half, and another that comes finds
-//! room.
+//! A client connection: its peer, and its share of the response memory. The share has no fixed size. A connection may
+//! use as much memory as remains free, so a single connection gets at most half, and a new connection finds memory.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,11 +19,11 @@ use super::current::current;
 use super::growing::counted;
 use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, Node, State, Used};
 
-/// How long a request waits for memory that other clients do not give back.
+/// How long a request waits for memory that other clients do not release.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Backoff that a client is asked for then.
+/// The backoff that is sent to the client after that wait.
 const BACKOFF_MS: u64 = 500;
-/// How often it is looked for connections that stand still, while somebody waits.
+/// The interval between checks for stalled connections, while a request waits.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// A client connection and its share of the response memory.
@@ -34,16 +33,16 @@ pub(crate) struct Connection {
     id: u64,
     used: Used,
     waiting: AtomicUsize,
-    /// Something was given back.
+    /// Notified when memory is released.
     changed: Notify,
     pub(super) taken: Taken,
     peer: Option<Arc<Peer>>,
     address: OnceLock<SocketAddr>,
-    /// Among the connections of its user, if these are limited.
+    /// The slot of this connection, if the number of its user's connections is limited.
     place: Mutex<Option<Box<dyn std::fmt::Debug + Send>>>,
-    /// Its client cannot take more than [`super::RESPONSE_BYTES_MAX`] at once.
+    /// The client cannot receive a response that is larger than [`super::RESPONSE_BYTES_MAX`].
     takes_small_only: AtomicBool,
-    /// Whether its client has dialled a name, not an IP address.
+    /// True if the client has dialled a host name, not an IP address.
     pub(crate) is_by_name: OnceLock<bool>,
     is_misdirected: AtomicBool,
 }
@@ -69,9 +68,10 @@ impl Connection {
         }
     }
 
-    /// Closes it soon if its client has dialled a name. TiKV's clients resolve a name of placement again only then.
+    /// Closes the connection after a delay, if the client has dialled a host name. TiKV's clients resolve the host name
+    /// of placement again only after their connection closes.
     pub(crate) fn close_as_misdirected(self: &Arc<Self>) {
-        /// Time for the responses, so that the name still serves to find the cluster.
+        /// Lets the responses arrive first, so that the client can still discover the cluster through this host name.
         const DELAY: Duration = Duration::from_secs(2);
         if self.is_by_name.get() == Some(&true) && !self.is_misdirected.swap(true, Ordering::Relaxed) {
             let connection = Arc::downgrade(self);
@@ -82,25 +82,25 @@ impl Connection {
         }
     }
 
-    /// Keeps its responses below [`super::RESPONSE_BYTES_MAX`] from now on.
+    /// Limits all later responses on this connection to [`super::RESPONSE_BYTES_MAX`].
     pub(crate) fn keep_responses_small(&self) {
         self.takes_small_only.store(true, Ordering::Relaxed);
     }
 
-    /// Remembers where it comes from.
+    /// Records the client's address.
     pub(crate) fn comes_from(&self, address: SocketAddr) {
         let _ = self.address.set(address);
     }
 
-    /// Where it comes from, if that is known.
+    /// The client's address, if it is known.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.address.get().copied()
     }
 
-    /// Keeps a place for as long as it is open: the first that is taken.
+    /// Acquires a slot with `take`, unless the connection already has a slot. The connection keeps the slot for life.
     ///
     /// # Errors
-    /// That there is none.
+    /// The error of `take`, if no slot is free.
     pub(crate) fn hold<P: std::fmt::Debug + Send + 'static>(
         &self,
         take: impl FnOnce() -> Result<P, Status>,
@@ -112,12 +112,12 @@ impl Connection {
         Ok(())
     }
 
-    /// Who is at the other end; `None` if this node does not speak TLS.
+    /// The TLS peer; `None` if this node does not use TLS.
     pub(crate) fn peer(&self) -> Option<&Arc<Peer>> {
         self.peer.as_ref()
     }
 
-    /// Has the server end it as if it had broken.
+    /// Makes the server close the connection as if it had broken.
     pub(crate) fn give_up(&self) {
         self.taken.give_up();
     }
@@ -130,14 +130,14 @@ impl Connection {
         self.used.unsent.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether it has taken less than it leaves.
+    /// True if this connection uses less memory for responses in `state` than remains free for them.
     fn has_room_for(&self, state: State) -> bool {
         let (own, all) = (self.used.of(state), self.node.used.of(state));
         own.load(Ordering::SeqCst) < self.node.part_bytes_max.saturating_sub(all.load(Ordering::SeqCst))
     }
 
-    /// Whether a read may take its next step. The `first` one it always may if its client has taken all that it asked
-    /// for: most reads need no other, and are not to wait for the clients of others.
+    /// True if a read may run its next step. The `first` step may always run if the connection has no memory in use.
+    /// Most reads need only one step, and must not wait for other clients.
     pub(crate) fn has_room(&self, first: bool) -> bool {
         let has_nothing =
             || [State::Unsent, State::Unfinished].iter().all(|it| self.used.of(*it).load(Ordering::SeqCst) == 0);
@@ -158,31 +158,31 @@ impl Connection {
         self.has_room_for(State::Unsent).then(|| self.node.beyond.clone().try_acquire_owned().ok()).flatten()
     }
 
-    /// Waits for room. Whoever is given a permit needs none as long as it is held.
+    /// Waits until memory is available. A caller that gets a permit may exceed the limit while it holds the permit.
     ///
     /// # Errors
-    /// [`RegionError::ServerIsBusy`] if other clients do not take their responses. For its own a client is waited for
-    /// without end: it will take them, or go.
+    /// [`RegionError::ServerIsBusy`] if other clients do not read their responses. A request that waits for its own
+    /// client has no timeout, because that client will either read its responses or disconnect.
     pub(crate) async fn room(&self, first: bool) -> Result<Option<OwnedSemaphorePermit>, RegionError> {
         let _waiting = Waiting::new(self);
         let deadline = Instant::now() + WAIT_MAX;
         loop {
             let changed = self.changed.notified();
             if self.has_room(first) {
-                // There may be room for the next one, too.
+                // There may be memory for the next waiter too.
                 self.changed.notify_one();
                 return Ok(None);
             }
             let only_unfinished = self.has_room_for(State::Unsent);
             tokio::select! {
                 permit = self.node.beyond.clone().acquire_owned(), if only_unfinished => {
-                    // Those before have finished, and perhaps nobody takes what they did.
+                    // The earlier holders of the permit have finished, and their responses may still be unsent.
                     if self.has_room_for(State::Unsent) {
                         return Ok(permit.ok());
                     }
                 }
                 () = changed => {}
-                // Whose own client is slow waits for nobody else.
+                // A connection with its own unsent responses is waiting for its own client, not for other clients.
                 () = sleep(LOOK), if !only_unfinished && !self.has_unsent() => {
                     self.node.give_up_stalled(Instant::now());
                     if Instant::now() >= deadline {
@@ -202,7 +202,7 @@ impl Drop for Connection {
     }
 }
 
-/// Has it woken when something is given back.
+/// Registers a waiting request, so that the request is woken when memory is released.
 struct Waiting<'a>(&'a Connection);
 
 impl<'a> Waiting<'a> {
@@ -217,24 +217,24 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::SeqCst);
         self.0.node.waiting.fetch_sub(1, Ordering::SeqCst);
-        // It may have been woken in another's place.
+        // This request may have consumed a wake-up that another waiter needs.
         self.0.changed.notify_one();
     }
 }
 
 impl Node {
-    /// Wakes one waiting request of each connection; that one wakes the next if there is room for more.
+    /// Wakes one waiting request of each connection. That request wakes the next if more memory is available.
     fn wake(&self) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
         }
-        // Not dropped while the map is locked: the last owner of a connection takes it out.
+        // These references must outlive the map's lock, because dropping the last reference locks the map.
         let connections: Vec<_> = self.connections.lock().values().filter_map(std::sync::Weak::upgrade).collect();
         connections.iter().filter(|it| it.waiting.load(Ordering::SeqCst) > 0).for_each(|it| it.changed.notify_one());
     }
 }
 
-/// Bytes that are counted until this is dropped.
+/// Bytes that are charged to a connection and its node until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Count {
     connection: Arc<Connection>,
@@ -251,7 +251,7 @@ impl Count {
         &self.connection
     }
 
-    /// The limits of one response: the bytes of its keys and values, and all its memory.
+    /// The two limits of one response: on the bytes of its keys and values, and on its total memory.
     pub(super) fn bytes_max(&self, may_be_large: bool) -> (usize, usize) {
         let node = &self.connection.node;
         if !may_be_large || self.connection.takes_small_only.load(Ordering::Relaxed) {
@@ -260,7 +260,7 @@ impl Count {
         (node.response_bytes_max, node.response_bytes_max)
     }
 
-    /// Counts so many bytes from now on.
+    /// Changes the charge to `bytes`.
     pub(super) fn set(&mut self, bytes: usize) {
         let both = [&self.connection.used, &self.connection.node.used].map(|used| used.of(self.state));
         for used in both {
@@ -277,7 +277,7 @@ impl Count {
         }
     }
 
-    /// The same bytes, of a response that is whole now.
+    /// Moves the charge from the unfinished state to the unsent state, because the response is complete.
     pub(super) fn whole(mut self) -> Self {
         let mut whole = Self::new(self.connection.clone(), State::Unsent);
         whole.set(self.bytes);
@@ -294,19 +294,19 @@ impl Drop for Count {
     }
 }
 
-/// Small responses that wait together for the client of the current connection.
+/// The combined charge for small responses that wait to be sent on the current connection.
 #[derive(Debug, Default)]
 pub(crate) struct UnsentBytes {
     bytes: usize,
     count: Option<Count>,
 }
 
-/// Small responses are counted in steps of so many bytes.
+/// Small responses are charged in multiples of this size.
 const STEP_BYTES: usize = 16 << 10;
 
 impl UnsentBytes {
-    /// A response of so many bytes waits. Returns how many of them are to be taken from here once it is sent: none of a
-    /// large one, which is counted by itself.
+    /// Adds an unsent response. Returns the number of bytes to pass to [`UnsentBytes::take`] once the response is sent.
+    /// That number is 0 for a large response, which has its own charge.
     pub(crate) fn add(&mut self, bytes: usize) -> usize {
         if bytes >= COUNTED_BYTES_MIN {
             return 0;
@@ -315,7 +315,7 @@ impl UnsentBytes {
         bytes
     }
 
-    /// Responses of so many bytes are sent.
+    /// Releases the `bytes` of responses that have been sent.
     pub(crate) fn take(&mut self, bytes: usize) {
         self.set(self.bytes.saturating_sub(bytes));
     }

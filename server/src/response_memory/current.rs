@@ -1,5 +1,5 @@
-//! The connection whose response this thread is building, for memory accounting only. Responses are built by code that
-//! also serves the simulator: there is no connection then, and no limit but the response's own.
+//! The connection whose response this thread is building. It is used for memory accounting. The simulator runs the same
+//! code without a connection, and then only the size limit of each response applies.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -16,7 +16,7 @@ use super::{COUNTED_BYTES_MIN, State};
 #[derive(Debug)]
 struct Asked {
     connection: Arc<Connection>,
-    /// The response has counted parts, or will have.
+    /// The response has parts that are charged, or will have such parts.
     counts_body: bool,
 }
 
@@ -24,17 +24,17 @@ thread_local! {
     static ASKED: RefCell<Option<Asked>> = const { RefCell::new(None) };
 }
 
-/// The connection that asked.
+/// The connection of the current request.
 pub(crate) fn current() -> Option<Arc<Connection>> {
     ASKED.with_borrow(|asked| asked.as_ref().map(|asked| asked.connection.clone()))
 }
 
-/// Whether a read for this connection may take its next step.
+/// True if a read on the current connection may run its next step.
 pub(super) fn has_room(first: bool) -> bool {
     ASKED.with_borrow(|asked| asked.as_ref().is_none_or(|asked| asked.connection.has_room(first)))
 }
 
-/// The response's bytes are to be counted once it is encoded.
+/// Requests that the body of the current response be charged after it is encoded.
 pub(crate) fn count_body() {
     ASKED.with_borrow_mut(|asked| {
         if let Some(asked) = asked {
@@ -43,21 +43,21 @@ pub(crate) fn count_body() {
     });
 }
 
-/// A future that does what a connection asked for.
+/// A future that makes its connection the current connection while it is polled.
 #[derive(Debug)]
 pub(crate) struct Within<F> {
-    /// Not here while the future is polled.
+    /// Moved to the thread-local variable while the future is polled.
     asked: Option<Asked>,
     doing: F,
 }
 
 impl<F> Within<F> {
-    /// Without a connection it is the future alone.
+    /// Wraps `doing`. Without a connection, the wrapper has no effect.
     pub(crate) fn new(connection: Option<Arc<Connection>>, doing: F) -> Self {
         Self { asked: connection.map(|connection| Asked { connection, counts_body: false }), doing }
     }
 
-    /// The connection, if the response's bytes are to be counted.
+    /// The connection, if the body of the response must be charged.
     pub(crate) fn counting(&self) -> Option<&Arc<Connection>> {
         self.asked.as_ref().filter(|asked| asked.counts_body).map(|asked| &asked.connection)
     }
@@ -76,7 +76,7 @@ impl<F: Future + Unpin> Future for Within<F> {
     }
 }
 
-/// Puts everything back where it was, also if the future panics.
+/// Restores the thread-local variable when it is dropped, even if the future panics.
 struct Entered<'a>(&'a mut Option<Asked>);
 
 impl<'a> Entered<'a> {
@@ -92,7 +92,7 @@ impl Drop for Entered<'_> {
     }
 }
 
-/// A response's body whose larger chunks are counted until they are sent.
+/// Wraps a response body, so that its large chunks are charged to `connection` until they are sent.
 pub(crate) fn counted_body(connection: Arc<Connection>, body: Body) -> Body {
     let count_chunk = move |chunk: bytes::Bytes| {
         if chunk.len() < COUNTED_BYTES_MIN {

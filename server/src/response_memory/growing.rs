@@ -1,5 +1,5 @@
-//! A response that is put together, step by step. It counts whatever the response holds: keys and values, locks with
-//! all the keys that they name, regions.
+//! Accounts for a response that is built in steps. Everything that the response holds is counted: keys and values,
+//! locks with all the keys that they name, and regions.
 
 use std::sync::Arc;
 
@@ -12,45 +12,45 @@ use super::connection::Count;
 use super::current::{count_body, current, has_room};
 use super::{CONTENT_BYTES_MAX, COUNTED_BYTES_MIN, State};
 
-/// What one part (a pair, a lock, a region) takes in memory besides the bytes of its keys and values, about: itself, in
-/// our words and in the wire's, and an allocation for each of them.
+/// The approximate memory overhead of one part (a pair, a lock or a region) beyond its keys and values: the internal
+/// struct, the protobuf struct, and their allocations.
 const PART_BYTES: usize = 256;
 
-/// Memory from which a response for a client in this process waits for its turn.
+/// Above this size, a response for a client in this process must acquire [`IN_PROCESS_TURN`].
 const IN_PROCESS_BYTES_MAX: usize = 1 << 20;
 
-/// Memory beyond which a response is given up while the process is close to its memory limit.
+/// While the process is close to its memory limit, a response that grows beyond this size is rejected.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
-/// The error for what is rejected while the process is close to its memory limit.
+/// The error for a request that is rejected because the process is close to its memory limit.
 pub(crate) fn memory_is_short() -> RegionError {
     RegionError::ServerIsBusy { reason: "this store is close to its memory limit".to_owned(), backoff_ms: 100 }
 }
 
 thread_local! {
-    /// Such a client has no connection to be counted at, and counts a response itself once it is complete. So each
-    /// thread builds one large response at a time for it.
+    /// A client in this process has no connection to charge, and accounts for a response only when the response is
+    /// complete. So each thread builds only one large response at a time for such clients.
     static IN_PROCESS_TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
 /// Accounts for the memory of a response while it is being built.
 #[derive(Debug)]
 pub(crate) struct Growing {
-    /// Keys and values, which is about what the response has on the wire.
+    /// The bytes of keys and values, which approximate the encoded size of the response.
     bytes: usize,
     bytes_max: usize,
-    /// Whether it may exceed [`CONTENT_BYTES_MAX`].
+    /// True if the response may exceed [`CONTENT_BYTES_MAX`].
     may_be_large: bool,
-    /// Whether it must not grow beyond [`SMALL_BYTES_MAX`].
+    /// True if the response must not grow beyond [`SMALL_BYTES_MAX`].
     stays_small: bool,
-    /// All that it takes.
+    /// The total memory of the response, in bytes.
     memory: usize,
     count: Option<Count>,
-    /// It is the one that goes beyond the bound.
+    /// Set if this response holds the permit to exceed the shared limit.
     beyond: Option<OwnedSemaphorePermit>,
 }
 
-/// The response would be larger than a response may be; the number is the bound that it met, in bytes.
+/// The response would exceed a size limit. The field is that limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the response would exceed the limit of {0} bytes; request less data at a time")]
 pub(crate) struct TooLarge(pub(crate) usize);
@@ -67,13 +67,13 @@ impl Growing {
         Self { bytes: 0, bytes_max, may_be_large: false, stays_small: false, memory: 0, count: None, beyond: None }
     }
 
-    /// The response of a scan, which may hold a whole region. No other may: a small request can name one large value
-    /// thousands of times.
+    /// Allows a large response, because a scan may return a whole region. No other response may be large, because a
+    /// small request can name one large value thousands of times.
     pub(crate) fn of_scan(self) -> Self {
         Self { may_be_large: true, ..self }
     }
 
-    /// A response that is given up when it becomes large, if `is_memory_short`.
+    /// If `is_memory_short`, makes the response fail when it becomes large.
     pub(crate) fn small_if(self, is_memory_short: bool) -> Self {
         Self { stays_small: is_memory_short, ..self }
     }
@@ -82,17 +82,17 @@ impl Growing {
         self.stays_small && self.memory > SMALL_BYTES_MAX
     }
 
-    /// Waits until there is room for the next step; to be called before each.
+    /// Waits until memory is available for the next step. Call this method before each step.
     ///
     /// # Errors
-    /// [`RegionError::ServerIsBusy`]: other clients leave no room, or memory is short.
+    /// [`RegionError::ServerIsBusy`] if other clients hold the response memory, or the process is short of memory.
     pub(crate) async fn room(&mut self) -> Result<(), RegionError> {
         if self.must_stop() {
             return Err(memory_is_short());
         }
         let first = self.memory == 0;
         if self.beyond.is_none() && !has_room(first) {
-            // Seldom; in a box, so that reads pay nothing for it.
+            // The box keeps this rare path out of the future of every read.
             self.beyond = Box::pin(wait(first)).await?;
         } else if self.beyond.is_none() && self.count.is_none() && self.memory > IN_PROCESS_BYTES_MAX {
             self.beyond = Box::pin(IN_PROCESS_TURN.with(Arc::clone).acquire_owned()).await.ok();
@@ -100,7 +100,7 @@ impl Growing {
         Ok(())
     }
 
-    /// Takes the response to a thread that does not know its connection; put it back afterwards.
+    /// Moves the account out, for a thread that has no current connection. The caller must put the account back.
     pub(crate) fn for_other_thread(&mut self) -> Self {
         if self.count.is_none() {
             self.count = current().map(|connection| Count::new(connection, State::Unfinished));
@@ -108,7 +108,7 @@ impl Growing {
         std::mem::replace(self, Self::new(0))
     }
 
-    /// As [`Growing::room`] on such a thread, which must not wait: whether there is room now.
+    /// Like [`Growing::room`], for a thread that must not wait. Returns true if memory is available now.
     pub(crate) fn try_room(&mut self) -> bool {
         if self.must_stop() {
             return false;
@@ -126,15 +126,15 @@ impl Growing {
         self.beyond.is_some()
     }
 
-    /// Lets another response go beyond the bound, because this one holds nothing and is about to wait.
+    /// Releases the permit to exceed the limit, because this response holds no data and is about to wait.
     pub(crate) fn release_room(&mut self) {
         self.beyond = None;
     }
 
-    /// Counts what a step has found: so many `parts`, whose keys and values have `bytes`.
+    /// Counts the result of a step: a number of `parts`, whose keys and values have `bytes` in total.
     ///
     /// # Errors
-    /// [`TooLarge`]: the response cannot be given.
+    /// [`TooLarge`] if the response exceeds a limit.
     pub(crate) fn add(&mut self, parts: usize, bytes: usize) -> Result<(), TooLarge> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
@@ -164,8 +164,7 @@ impl Growing {
         self.bytes
     }
 
-    /// The response is whole, and `part` is one of its keys or values: as long as that exists the response's memory
-    /// counts.
+    /// Completes the response. Its memory stays charged for as long as `part`, one of its keys or values, exists.
     pub(crate) fn finish(self, part: Option<&mut Bytes>) {
         if let (Some(count), Some(part)) = (self.count, part) {
             count_body();
@@ -181,7 +180,7 @@ async fn wait(first: bool) -> Result<Option<OwnedSemaphorePermit>, RegionError> 
     }
 }
 
-/// The same bytes, which are counted until the last of them is dropped.
+/// Attaches `count` to `bytes`. The charge is released when the last reference to the bytes is dropped.
 pub(super) fn counted(bytes: Bytes, count: Count) -> Bytes {
     struct Counted {
         bytes: Bytes,

@@ -1,26 +1,28 @@
-//! The memory of responses: bounded while they are put together, and until their clients have taken them. A client that
-//! asks faster than it reads waits for itself, and leaves the others their share.
+//! Limits the memory of responses, from the time when they are built until their clients have read them. A client that
+//! sends requests faster than it reads responses delays only itself, and the other clients keep their share.
 //!
 //! ```text
-//!   a read's next step: room? ──► step ──► Growing ─── whole ───► the message ── encoded ──► bytes in HTTP/2 ──► sent
-//!         ▲                                 unfinished               unsent                      unsent           │
-//!         └───────────────────────────────────── woken by what is given back ◄────────────────────────────────────┘
+//!   a read waits for memory ──► step ──► Growing ── complete ──► the message ── encoded ──► bytes in HTTP/2 ──► sent
+//!         ▲                             unfinished                 unsent                       unsent           │
+//!         └─────────────────────────────────── woken when memory is released ◄───────────────────────────────────┘
 //! ```
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `growing.rs` | a response that is put together: counts what it holds, refuses what is too large |
-//! | `connection.rs` | a connection's part of the node's memory, and waiting for room |
-//! | `stalled.rs` | connections whose clients take nothing while others wait |
-//! | `current.rs` | which connection asked for what is being done |
-//! | `closable_stream.rs` | a connection that can be given up from outside |
+//! | `growing.rs` | a response that is being built: counts its memory, and rejects it if it is too large |
+//! | `connection.rs` | a connection's share of the node's memory, and the wait for memory |
+//! | `stalled.rs` | closes connections whose clients read nothing while other requests wait |
+//! | `current.rs` | the connection of the current request |
+//! | `closable_stream.rs` | a connection that another task can close |
 //!
-//! What is counted is given back by the memory itself: a count travels within one of the `Bytes` of a message, or of an
-//! encoded chunk, and ends when that is dropped, wherever that happens. So nobody on the way has to know of it.
+//! A charge is stored inside one of the `Bytes` of a message or of an encoded chunk, and is released when those bytes
+//! are dropped. So the code that passes a response on need not know about the charge.
 //!
-//! Invariants: who waits for unfinished responses does not wait for ever, because one at a time may go beyond the
-//! bound, and whoever may does not wait. Responses below `COUNTED_BYTES_MIN` are not counted, and cost a look at four
-//! numbers: they take no more than HTTP/2 needs for their streams.
+//! Invariants:
+//! 1. A wait for the memory of unfinished responses always ends. One response at a time may exceed the limit, and that
+//!    response does not wait.
+//! 2. Responses below `COUNTED_BYTES_MIN` are not charged individually, and cost only a check of four counters. They
+//!    use no more memory than HTTP/2 needs for their streams.
 
 mod closable_stream;
 mod connection;
@@ -47,36 +49,37 @@ use self::stalled::Looks;
 /// The largest response that NoKV's own clients get, and that placement sends, in bytes.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Keys, values, locks and bounds of one response, in bytes: what is around them leaves it below the largest.
+/// The maximum bytes of keys, values, locks and bounds in one response. The margin to [`RESPONSE_BYTES_MAX`] is for the
+/// encoding overhead.
 pub(crate) const CONTENT_BYTES_MAX: usize = 56 << 20;
 
-/// The largest response of a store, in bytes, whatever its memory allows: protobuf has no messages of 2 GiB.
+/// The largest response of a store, in bytes, regardless of its memory. A protobuf message must be smaller than 2 GiB.
 pub const LARGE_RESPONSE_BYTES_MAX: usize = 2_047 << 20;
 
-/// A response is counted from this size on.
+/// The minimum size of a response that is charged individually.
 const COUNTED_BYTES_MIN: usize = 4 << 10;
 
-/// The memory of all responses of a node. Cheap to clone; clones are one.
+/// The memory of all responses of a node. Cheap to clone; clones share the same state.
 #[derive(Clone, Debug)]
 pub struct ResponseMemory(Arc<Node>);
 
 #[derive(Debug)]
 struct Node {
     used: Used,
-    /// Bytes of unfinished responses, and as many again of unsent ones.
+    /// The limit on the bytes of unfinished responses. Unsent responses have a separate limit of the same size.
     part_bytes_max: usize,
-    /// Bytes of one response to a client that takes large ones.
+    /// The limit on the bytes of one response, for a client that accepts large responses.
     response_bytes_max: usize,
-    /// Held by the one response that goes on although unfinished ones take all that they may.
+    /// The permit of the one response that may keep growing when unfinished responses have reached their limit.
     beyond: Arc<Semaphore>,
     connections: Mutex<BTreeMap<u64, Weak<Connection>>>,
     next_connection: AtomicU64,
-    /// Requests that wait for room.
+    /// The number of requests that wait for memory.
     waiting: AtomicUsize,
     looks: Mutex<Looks>,
 }
 
-/// Bytes that are counted, in the two states that a response has.
+/// The charged bytes, for each of the two states of a response.
 #[derive(Debug, Default)]
 struct Used {
     unfinished: AtomicUsize,
@@ -98,7 +101,7 @@ impl Used {
     }
 }
 
-/// Where nothing else is said.
+/// The default limit.
 const BYTES_MAX: usize = 256 << 20;
 
 impl Default for ResponseMemory {
@@ -108,15 +111,15 @@ impl Default for ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Room for about `bytes_max`: half of it for responses that are put together, half for those that wait for their
-    /// clients. One response goes beyond it now and then, by what it may take itself.
+    /// Allows about `bytes_max` bytes: half for responses that are being built, and half for responses that wait to be
+    /// sent. One response at a time may exceed the limit, by up to its own maximum size.
     pub fn new(bytes_max: usize) -> Self {
         Self::with_response_max(bytes_max, bytes_max / 2)
     }
 
-    /// The same, where one scan may take `response_bytes_max`. That may exceed `bytes_max`: only one response at a
-    /// time grows beyond the shared memory, and other large reads wait until it is sent. TiKV's clients scan a region
-    /// in batches of a fixed number of rows, and cannot ask for less.
+    /// Like [`ResponseMemory::new`], but one scan may use `response_bytes_max`, which may exceed `bytes_max`. Only one
+    /// response at a time grows beyond the shared memory, and other large reads wait until that response is sent.
+    /// TiKV's clients need this, because they scan in batches of a fixed number of rows and cannot request less.
     pub fn with_response_max(bytes_max: usize, response_bytes_max: usize) -> Self {
         Self(Arc::new(Node {
             used: Used::default(),
@@ -130,7 +133,7 @@ impl ResponseMemory {
         }))
     }
 
-    /// The part of a new connection, at whose other end `peer` is.
+    /// Registers a new connection from `peer`.
     pub(crate) fn connection(&self, peer: Option<Arc<Peer>>) -> Arc<Connection> {
         let id = self.0.next_connection.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(self.0.clone(), id, peer));
@@ -138,7 +141,7 @@ impl ResponseMemory {
         connection
     }
 
-    /// Bytes of responses that are put together, and of those that wait for their clients.
+    /// The bytes of the responses that are being built, and the bytes of the responses that wait to be sent.
     pub fn in_use(&self) -> (usize, usize) {
         let used = |state| self.0.used.of(state).load(Ordering::Relaxed);
         (used(State::Unfinished), used(State::Unsent))

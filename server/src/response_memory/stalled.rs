@@ -1,5 +1,5 @@
-//! Connections whose clients have stopped to take their responses. They harm nobody until others wait for the memory;
-//! then they are given up, and their clients see that and connect anew if they are alive.
+//! Detects connections whose clients have stopped reading responses. Such a connection is harmless until other requests
+//! wait for its memory. The connection is then closed, and a client that is still alive reconnects.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -9,23 +9,23 @@ use tokio::time::Instant;
 
 use super::Node;
 
-/// Who takes less than this ...
+/// A connection is stalled if its client reads fewer bytes than this within [`STALLED_AFTER`].
 const TAKEN_BYTES_MIN: u64 = 64 << 10;
-/// ... in so long stands still.
+/// The period over which a client's progress is measured.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// Looks further apart than this say nothing of what was between them.
+/// If two checks are further apart than this, the progress between them is unknown, and the measurement starts again.
 const LOOK_GAP_MAX: Duration = Duration::from_secs(3);
 
-/// What was seen of connections with unsent responses.
+/// The observed progress of the connections that have unsent responses.
 #[derive(Debug, Default)]
 pub(super) struct Looks {
     last: Option<Instant>,
-    /// What each had taken when it last got on, and when that was.
+    /// For each connection, the total bytes sent when it last made progress, and the time of that progress.
     taken: BTreeMap<u64, (u64, Instant)>,
 }
 
 impl Node {
-    /// Gives up connections that stand still. To be called about every second while somebody waits.
+    /// Closes stalled connections. Call this method about once a second while a request waits for memory.
     pub(super) fn give_up_stalled(&self, now: Instant) {
         let connections: Vec<_> = self.connections.lock().values().filter_map(Weak::upgrade).collect();
         let mut looks = self.looks.lock();

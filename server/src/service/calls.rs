@@ -1,5 +1,5 @@
-//! What is counted of each call: how many ended how, and how long they took. Looked up once, when the node starts.
-//! A call whose client gave it up is counted too, as such. Slow calls go to the slow-request log.
+//! The metrics of each call: the number of requests by outcome, and their duration. The metrics are created once, when
+//! the node starts. Cancelled requests have their own outcome. Slow requests also go to the slow-request log.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::slow_log::SlowLog;
 use crate::slow_log::stages::{self, Stages};
 use crate::slow_log::summary::Summary;
 
-/// What all calls share.
+/// The metrics and the log that all calls share.
 #[derive(Debug)]
 struct Shared {
     slow: Arc<SlowLog>,
@@ -81,8 +81,10 @@ impl CallMetrics {
         }
     }
 
-    /// Counts and times a call; one whose future is dropped was given up by its client. An async function would hold
-    /// the call's future twice, as its argument and where it awaits it, and every copy of it would cost as much.
+    /// Counts and times a request. If the future is dropped, the request counts as cancelled by its client.
+    ///
+    /// This is not an async function, which would store the future of `call` twice: as an argument, and at the await
+    /// point. Every move of the returned future would then copy twice as many bytes.
     pub(super) fn measure<'a, A: Answer>(
         &'a self,
         scope: &'a RequestScope,
@@ -104,7 +106,7 @@ impl CallMetrics {
     }
 }
 
-/// Records a call's end, however it comes.
+/// Records the outcome of a request when it is dropped, so that cancelled requests are recorded too.
 struct End<'a> {
     metrics: &'a CallMetrics,
     scope: &'a RequestScope,
@@ -158,8 +160,8 @@ impl Drop for End<'_> {
 
 macro_rules! calls {
     ($($field:ident $name:literal),* $(,)?) => {
-        /// The counters of all calls of `tinykvpb.TinyKv` and `tikvpb.Tikv`; a call counts the same by either name,
-        /// alone or on a stream.
+        /// The counters of all calls of `tinykvpb.TinyKv` and `tikvpb.Tikv`. A call has the same counters in both
+        /// services, whether it arrives as a unary call or on a stream.
         #[derive(Debug)]
         pub struct Calls {
             $(pub(super) $field: CallMetrics,)*
@@ -179,7 +181,7 @@ macro_rules! calls {
                 Self { $($field: CallMetrics::new($name, shared.clone()),)* shared }
             }
 
-            /// All of them, to be registered.
+            /// All metrics, for registration with Prometheus.
             pub fn collectors(&self) -> Vec<Box<dyn Collector>> {
                 [$(self.$field.collectors(),)* self.shared.collectors()].into_iter().flatten().collect()
             }

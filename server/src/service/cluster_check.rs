@@ -1,5 +1,5 @@
-//! Refuses requests that are meant for another cluster. nokv-client and client-go name theirs in every request; store
-//! and region ids alone do not show that an address has passed to a node of another one.
+//! Rejects requests that are meant for another cluster. nokv-client and client-go send their cluster id in every
+//! request. Store and region ids alone do not reveal that an address now belongs to a node of another cluster.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::response_memory::Connection;
 /// Compares the [`Recipient`] of any call with this node.
 pub(super) struct RecipientCheck<E: Engine> {
     handshake: StoreHandshake<E>,
-    /// Set once the cluster is known. The handshake's lock may be held during a sync.
+    /// Cached once the cluster id is known, because the handshake's lock may be held during a disk sync.
     this: OnceLock<Recipient>,
 }
 
@@ -33,8 +33,8 @@ impl<E: Engine> RecipientCheck<E> {
         Recipient::check(headers, || self.this())
     }
 
-    /// For clients that name no recipient: closes a connection that was made to the name of another store. It looks at
-    /// the first call to a store or to placement, and at each stream of timestamps.
+    /// Closes the connection if the client has dialled the host name of another store. This check is for clients that
+    /// name no recipient. It runs on the first call to a store or to placement, and on each timestamp stream.
     pub(super) fn check_name(&self, uri: &Uri, connection: &Arc<Connection>) {
         let is_first = connection.is_by_name.get().is_none()
             && ["/pdpb.", "/tikvpb.", "/tinykvpb."].iter().any(|package| uri.path().starts_with(package));
@@ -69,7 +69,8 @@ impl ClusterCheck {
         Self { doorkeeper: Some(doorkeeper), own: AtomicU64::new(0) }
     }
 
-    /// Passes requests without a cluster id. A store without one, as in a static cluster, passes no others.
+    /// Accepts a request that has this store's cluster id, or no cluster id. A store without a cluster id, as in a
+    /// static cluster, accepts only requests without a cluster id.
     ///
     /// # Errors
     /// `store_not_match`, which makes clients look up the store's address again.
@@ -77,7 +78,7 @@ impl ClusterCheck {
         context.map_or(Ok(()), |it| self.check_id(it.cluster_id, it.peer.map_or(0, |peer| peer.store_id)))
     }
 
-    /// The same for a call without a context.
+    /// Like [`ClusterCheck::check`], for a call that has no context and sends the cluster id in a header.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION`; `INVALID_ARGUMENT` if the id is not a number.
@@ -93,7 +94,7 @@ impl ClusterCheck {
             return Ok(());
         }
         let Some(doorkeeper) = &self.doorkeeper else { return Ok(()) };
-        // A store that has left its cluster does not introduce itself.
+        // `introduce` fails on a store that has left its cluster. Such a store has no cluster id.
         let hello = doorkeeper.introduce(StoreId(0)).unwrap_or_default();
         self.own.fetch_max(hello.cluster_id, Ordering::Relaxed);
         let own = match hello.cluster_id {

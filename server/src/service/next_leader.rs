@@ -1,7 +1,8 @@
-//! Holds back a `not_leader` that names no leader until this store knows the next one, for other projects' clients.
+//! Delays a `not_leader` error without a leader hint until this store knows the next leader.
 //!
-//! NoKV's Go client asks the same store again without a pause, five times, and gives up if that has shut down. The lock
-//! resolver of TiKV's Java client also changes stores only on a hint. NoKV's Rust client asks the other peers itself.
+//! Without a hint, NoKV's Go client retries the same store five times with no backoff, and fails if that store has shut
+//! down. The lock resolver of TiKV's Java client also changes stores only on a hint. NoKV's Rust client tries the other
+//! peers itself, so its responses are not delayed.
 
 use std::future::ready;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::executor::ClientKind;
 const WAIT_MAX: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(5);
 
-/// The response of `served`, in which a `not_leader` names the next leader if one takes over soon.
+/// Returns the response of `served`. If a new leader takes over soon, a `not_leader` error names that leader.
 pub(super) fn with_next_leader<'a, E: Engine, A: Answer>(
     raftstore: &'a Raftstore<E>,
     scope: &'a RequestScope,

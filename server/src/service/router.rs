@@ -1,7 +1,8 @@
-//! The router gives every request to the service that its path names. The services that carry all reads and
-//! writes are asked at once; the others are found by tonic's router, which costs a request more than some reads do.
-//! What they do is done for the request's connection, whose part of the memory for responses it takes. They find the
-//! caller in the request's extensions: `RequestScope::of`.
+//! The router passes each request to the service that its path names. It calls the services for reads and writes
+//! directly, because tonic's router costs more than some reads do. All other services go through tonic's router.
+//!
+//! The memory of a response is charged to the request's connection. A service gets the caller from the request's
+//! extensions, with `RequestScope::of`.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -29,7 +30,7 @@ use super::tikv::TikvService;
 use super::tinykv::TinyKvService;
 use crate::response_memory::{Connection, Within, counted_body};
 
-/// When somebody hears that it has more than it may.
+/// The delay before the router rejects a request that exceeds a limit.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// All services of a node.
@@ -39,7 +40,7 @@ pub(super) struct Router<E: Engine> {
     pub(super) go_client: GoClientServer<GoClientService<E>>,
     pub(super) others: Routes,
     pub(super) recipient: Arc<RecipientCheck<E>>,
-    /// Who may call what.
+    /// Checks the caller's permission for each call.
     pub(super) admission: Arc<Admission>,
     /// Set if only a client that declares itself counts as NoKV's own.
     pub(super) no_old_clients: Option<NoOldClients>,
@@ -62,7 +63,7 @@ impl<E: Engine> Clone for Router<E> {
 impl<E: Engine> Router<E> {
     /// Checks that the sender may make this call, and attaches its scope to the request.
     fn admit(&self, request: &mut Request<Body>, connection: &Connection) -> Result<(), Status> {
-        // First, since a denial by another cluster would be final for the caller.
+        // This check comes first, because a caller would not retry a permission error from the wrong cluster.
         self.recipient.check(request.headers())?;
         if let Some(peer) = connection.peer() {
             request.extensions_mut().insert(peer.clone());
@@ -87,7 +88,7 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     type Error = Infallible;
     type Future = Responding;
 
-    /// All of them are always ready.
+    /// All services are always ready.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
@@ -113,16 +114,16 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     }
 }
 
-/// Whether a request may be from NoKV's own client, of any version. That client asks for less when a response is
-/// refused as too large, but a stream breaks when one arrives. It sends no user agent with single calls, and tonic's
-/// with streams.
+/// True if the request may come from any version of NoKV's own client. That client requests less data when the store
+/// rejects a response as too large, but its stream breaks if such a response arrives. The client sends no user agent
+/// with unary calls, and tonic's user agent with streams.
 fn takes_small_only(request: &Request<Body>) -> bool {
     request.headers().get(USER_AGENT).is_none_or(|agent| {
         agent.as_bytes().starts_with(b"tonic/") && request.uri().path() == "/tikvpb.Tikv/BatchCommands"
     })
 }
 
-/// A request under way.
+/// A request in flight.
 pub(super) struct Responding(Within<BoxFuture<'static, Result<Response<Body>, Infallible>>>);
 
 impl Responding {

@@ -1,5 +1,5 @@
-//! Everything that a node serves over gRPC, with its limits: the services of clients, Admin, raft streams, health,
-//! reflection. Each limit is set on purpose: no client may take the memory or the connections of the others.
+//! The gRPC server of a node: the client services, Admin, Raft streams, health and reflection.
+//! The server's limits keep one client from using up the memory or the connections that other clients need.
 
 use futures_util::TryStreamExt as _;
 use nokv_client::Client;
@@ -63,11 +63,11 @@ use crate::placement::{
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
 
-/// The largest request, in bytes. A larger one is refused with `OutOfRange` as soon as its length is known; a write is
-/// bounded further by what one log entry takes.
+/// The maximum size of a request, in bytes. A larger request is rejected with `OutOfRange` as soon as its length is
+/// known. `tikvpb.Tikv` accepts twice this size, for its batches. A write must also fit in one Raft log entry.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// The largest frame of a stream of batches, in bytes: room for the largest request, and others with it.
+/// The maximum size of a `BatchCommands` frame, in bytes. A frame can hold the largest request and others beside it.
 const FRAME_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 /// The services that a node serves besides health and reflection.
@@ -75,12 +75,13 @@ pub const SERVICE_NAMES: [&str; 5] = [TINY_KV, TIKV, GO_CLIENT, ADMIN, RAFT_TRAN
 /// The services of placement that a subscriber of the change feed needs.
 const PLACEMENT_NAMES: [&str; 2] = [PD, FEED_STATE];
 
-/// Requests under way on one connection; a client with more waits in its own stack, or opens another.
+/// The maximum number of requests in flight on one connection. A client queues further requests, or opens another
+/// connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 2_048;
-/// Requests that a client may give up in a row before it is taken for an attack. A client whose deadline strikes gives
-/// up everything at once.
+/// The number of requests that a client may cancel in a row before the server treats the resets as an attack. A client
+/// whose deadline expires cancels all its requests together.
 const RESETS_PENDING_MAX: usize = 4_096;
-/// How often the kernel probes a connection: only a second line behind the keep-alive of HTTP/2.
+/// The TCP keep-alive time. TCP keep-alive is only a fallback for the keep-alive of HTTP/2.
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// A node's gRPC server, ready to serve.
@@ -90,9 +91,9 @@ pub struct GrpcServer<E: Engine> {
     cluster: Arc<ClusterCheck>,
     health: HealthReporter,
     stall: StallWatch,
-    /// Takes raft's connections from other nodes.
+    /// Accepts Raft connections from other nodes.
     raft: RaftTransportService,
-    /// Notifies streams, which would never end by themselves.
+    /// Tells open streams that the node is stopping. They would not end otherwise.
     stopping: watch::Sender<bool>,
     memory: ResponseMemory,
     /// The services that reflection lists besides health and [`SERVICE_NAMES`].
@@ -100,11 +101,11 @@ pub struct GrpcServer<E: Engine> {
 }
 
 impl<E: Engine> GrpcServer<E> {
-    /// Puts the services on executor, admin and handshake together; `raft` takes the streams of other nodes. Placement,
-    /// where it is hosted, is served under both of its names.
+    /// Builds the services. `raft` accepts the streams of other nodes. If this node hosts placement, the server also
+    /// serves placement, under NoKV's service names and under the names that other projects' clients use.
     ///
     /// # Errors
-    /// If what reflection describes is not whole, which is a mistake of the build.
+    /// If the file descriptors for reflection are invalid, which is a defect of the build.
     pub async fn new(
         (executor, admin, handshake): (Executor<E>, RegionAdmin<E>, StoreHandshake<E>),
         raft: RaftTransportService,
@@ -147,7 +148,8 @@ impl<E: Engine> GrpcServer<E> {
         Ok(Self { server, router, cluster, health, stall, raft, stopping, memory, listed })
     }
 
-    /// The same for these users. `node` is this node as a client of its cluster: it finishes what users may not.
+    /// Sets the users and the audit log. `node` is this node's client of its own cluster. The node uses that client to
+    /// resolve locks that a user has no permission to resolve.
     #[must_use]
     pub fn with_access(mut self, access: Access, node: Option<Client>, audit: Audit) -> Self {
         self.router.admission = Arc::new(Admission::new(access, node, audit));
@@ -161,20 +163,20 @@ impl<E: Engine> GrpcServer<E> {
         self
     }
 
-    /// The same with another bound for the memory of all answers together.
+    /// Sets the memory limit that all responses share.
     #[must_use]
     pub fn with_response_memory(self, memory: ResponseMemory) -> Self {
         Self { memory, ..self }
     }
 
-    /// The same with more services, whose paths nobody else has.
+    /// Adds services. Their paths must differ from the paths of all other services.
     #[must_use]
     pub fn with_services(mut self, services: Routes) -> Self {
         self.router.others = merged(std::mem::take(&mut self.router.others), services).prepare();
         self
     }
 
-    /// The same with the change feed. `node` is this node as a client of its cluster: it resolves expired locks.
+    /// Adds the change feed. `node` is this node's client of its own cluster, which resolves expired locks.
     #[must_use]
     pub fn with_change_feed(mut self, executor: Executor<E>, node: Option<Client>) -> Self {
         self.listed.extend([CHANGE_FEED, STORE_FEED]);
@@ -182,7 +184,7 @@ impl<E: Engine> GrpcServer<E> {
         self.with_services(feed.into_routes())
     }
 
-    /// Notifies health checks that this node is about to stop.
+    /// The reporter with which the caller tells health checks that this node is about to stop.
     pub fn health(&self) -> HealthReporter {
         self.health.clone()
     }
@@ -195,7 +197,7 @@ impl<E: Engine> GrpcServer<E> {
     /// Serves until `stop` resolves and the connections are drained.
     ///
     /// # Errors
-    /// If the listener fails for good.
+    /// If the listener fails permanently.
     pub async fn serve(
         mut self,
         listener: TcpListener,
@@ -234,12 +236,12 @@ pub(crate) fn go_placement_routes(link: nokv_client::PlacementLink) -> Routes {
     Routes::new(GoPlacementServer::new(GoPlacementService::new(link)))
 }
 
-/// The services of both, which have no path in common.
+/// Merges two sets of routes, which must have no path in common.
 pub(crate) fn merged(served: Routes, more: Routes) -> Routes {
     Routes::from(served.into_axum_router().merge(more.into_axum_router().reset_fallback()))
 }
 
-/// What other nodes and operators call: Admin, upgrades, health, and placement if it is hosted.
+/// The services that other nodes and operators call: Admin, upgrades, health, and placement if this node hosts it.
 pub(crate) fn cluster_routes<E: Engine>(
     admin: RegionAdmin<E>,
     handshake: StoreHandshake<E>,
@@ -273,7 +275,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(JobsServer::new(JobsService(placement.clone())))
 }
 
-/// Adds placement under the names that other projects' clients know, and its pages.
+/// Adds placement's HTTP pages, and its services under the names that other projects' clients use.
 fn with_foreign_names<E: Engine>(routes: Routes, placement: &Placement<E>) -> Routes {
     let scheduler = SchedulerServer::new(SchedulerService::new(placement.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -290,7 +292,8 @@ fn with_foreign_names<E: Engine>(routes: Routes, placement: &Placement<E>) -> Ro
     routes
 }
 
-/// Both versions of reflection. They describe every service, and list those that are served.
+/// Both versions of the reflection service. They describe all services, but list only health, [`SERVICE_NAMES`] and
+/// `listed`.
 fn reflection(listed: &[&str]) -> Result<Routes, tonic_reflection::server::Error> {
     let describe = || {
         let described = tonic_reflection::server::Builder::configure()

@@ -1,10 +1,10 @@
 //! A replacement for `#[tonic::async_trait]` that compiles faster, for services with many calls.
 //!
-//! That attribute gives each method lifetime bounds. Under such bounds the compiler caches no proof, and shows anew for
-//! each method that every type within the executor is `Send` and `Sync`. Here the futures are boxed in inherent
-//! methods without bounds, and the trait's methods only call those.
+//! That attribute gives each method lifetime bounds. Under such bounds the compiler caches no trait proofs, so it
+//! proves again for each method that every type within the executor is `Send` and `Sync`. This macro boxes the futures
+//! in inherent methods without bounds, and the trait's methods only call the inherent methods.
 
-/// Implements a service of tonic. Associated types come first, and the methods do not name them.
+/// Implements a tonic service. Associated types must come first, and the methods must not refer to them.
 macro_rules! tonic_service {
     (impl<E: Engine> $trait:ident for $service:ty {
         $(type $associated:ident = $type:ty;)*

@@ -1,5 +1,5 @@
-//! The time that a request spends waiting, by stage. It is kept beside the request's future, so the executor passes
-//! nothing around; outside of a request nothing is recorded. A wait that ends at once reads no clock.
+//! The time that a request spends waiting, by stage. The times are task-local, so the executor passes no extra
+//! arguments. Outside a request, nothing is recorded. A future that is ready immediately does not read the clock.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ tokio::task_local! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stages {
     pub(crate) latch: Duration,
-    /// For a read index or a commit, without the time in `disk`.
+    /// The wait for a read index or for replication, excluding the time in `disk` and `apply`.
     pub(crate) quorum: Duration,
     pub(crate) disk: Duration,
     pub(crate) apply: Duration,
@@ -25,7 +25,7 @@ pub(crate) struct Stages {
     pub(crate) has_written: bool,
 }
 
-/// Runs a request. Its waits are also known while it is dropped.
+/// Runs a request and records its waits. The waits can still be read while the request's future is being dropped.
 pub(crate) fn measured<F: Future>(request: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(Cell::default(), request)
 }
@@ -36,7 +36,7 @@ pub(crate) fn current() -> Stages {
 }
 
 fn update(change: impl FnOnce(&mut Stages)) {
-    // Background tasks are no requests.
+    // A background task is not a request, and records nothing.
     let _ = CURRENT.try_with(|current| {
         let mut stages = current.get();
         change(&mut stages);
@@ -54,7 +54,7 @@ pub(crate) fn quorum<F: Future + Unpin>(answer: F) -> Timed<F> {
     Timed { future: answer, stage: |stages| &mut stages.quorum, since: None }
 }
 
-/// Moves the parts of replication that were this store's own out of the wait for the quorum.
+/// Moves this store's own disk and apply times from the quorum stage to their own stages.
 pub(crate) fn written(WriteTimes { disk, apply }: WriteTimes) {
     update(|stages| {
         stages.quorum = stages.quorum.saturating_sub(disk + apply);
@@ -64,7 +64,7 @@ pub(crate) fn written(WriteTimes { disk, apply }: WriteTimes) {
     });
 }
 
-/// A future whose wait is added to a stage when it is dropped, finished or not.
+/// A future that adds its waiting time to a stage when it is dropped, whether or not it has completed.
 pub(crate) struct Timed<F> {
     future: F,
     stage: fn(&mut Stages) -> &mut Duration,

@@ -1,11 +1,11 @@
-//! What the slow-request log says of a request. It is taken before every request is served, since that consumes it, so
-//! it is only copied here and formatted when the request has turned out slow.
+//! The summary of a request for the slow-request log. The handler consumes the request, so every request is summarized
+//! before it is served. The summary only copies fields, and is formatted only if the request turns out to be slow.
 
 use nokv_proto::kvrpcpb::{self, Context};
 use nokv_proto::nokvpb::SlowRequest;
 use nokv_proto::{coprocessor, tinykvpb};
 
-/// Bytes of the first key that are kept.
+/// The number of bytes of the first key that a summary keeps.
 const KEY_BYTES_MAX: usize = 64;
 
 /// A request without its data.
@@ -26,7 +26,7 @@ pub(crate) trait Summarize {
 }
 
 impl Summary {
-    /// That of a request without keys.
+    /// The summary of a request without keys.
     pub(crate) const EMPTY: Self =
         Self { region_id: 0, start_ts: 0, keys: 0, bytes: 0, key: [0; KEY_BYTES_MAX], key_bytes: 0 };
 
@@ -49,12 +49,12 @@ impl Summary {
         summary
     }
 
-    /// The first key, ending in `...` if it was cut.
+    /// The first key, followed by `...` if it was truncated.
     pub(super) fn first_key(&self) -> Vec<u8> {
         self.key.get(..self.key_bytes).map_or_else(|| [&self.key[..], b"..."].concat(), <[u8]>::to_vec)
     }
 
-    /// A record with these fields filled in, but for the key.
+    /// A log record with the fields of this summary, except the key.
     pub(crate) fn describe(&self) -> SlowRequest {
         let Self { region_id, start_ts, keys, bytes, .. } = *self;
         SlowRequest { region_id, start_ts, keys, bytes, ..SlowRequest::default() }

@@ -1,4 +1,4 @@
-//! Whether this process runs on an old copy of its disk, which only placement can tell; see `pd_client/receipt.rs`.
+//! Tracks whether this process runs on an old copy of its disk. Only placement can tell; see `pd_client/receipt.rs`.
 //! The first requests wait for placement's response. Without a response, only requests that need no placement run.
 
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::failpoints::SERVE_BEFORE_RECEIPT;
 
-/// Requests wait for the disk check until this long after the first request.
+/// Requests wait for the disk check only during this period, which starts with the first request.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The result of the disk check.

@@ -1,5 +1,5 @@
 //! The view from which a backup reads a range.
-//! It obeys the rules of a scan at the backup's timestamp; the caller looks at locks and at the versions that are gone.
+//! The rules of a scan at the backup's timestamp apply. The caller checks for locks and for removed versions.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::executor::{ExecuteError, Executor};
 const UNAPPLIED_PAUSE: Duration = Duration::from_millis(5);
 
 impl<E: Engine> Executor<E> {
-    /// A leader's view in which every transaction that commits at or below `version` is present, as commit records or
-    /// as locks, and the end of the range within the region. The caller leaves out what a restore hides: see
-    /// [`Executor::leading_spans`].
+    /// Returns a leader's view, and the end of the range within the region. The view contains every transaction that
+    /// commits at or below `version`, as commit records or as locks. The caller must omit the spans that a restore
+    /// hides; see [`Executor::leading_spans`].
     pub(crate) async fn view_to_export(
         &self,
         context: &RequestContext,
@@ -32,8 +32,9 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.admit_read(context, &mut read.clone()).await? {
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
-        // A range deletion below `version` may not be applied yet. The backup would keep its keys, and a restore would
-        // ignore the deletion in the log as older than the backup. It is registered before it gets its timestamp.
+        // A range deletion below `version` may not be applied yet. The backup would keep the deleted keys, and a
+        // restore would ignore the deletion in the log as older than the backup. This check finds every such deletion,
+        // because a deletion is registered before it allocates its timestamp.
         if self.resolved.is_changing_history(context.region_id) {
             let reason = "a range is being deleted or restored".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }.into());
@@ -65,7 +66,7 @@ impl<E: Engine> Executor<E> {
         Ok(check_at_least(version, self.oldest_readable(&view, version)?).map(|()| view))
     }
 
-    /// What `class` says of the first span of `range`, and the key up to which it says the same.
+    /// The `class` of the first span of `range`, and the key up to which all spans have that class.
     pub(crate) fn leading_spans<T: Default + PartialEq>(
         view: &RegionView<E::View>,
         range: KeyRange<'_>,
@@ -77,15 +78,15 @@ impl<E: Engine> Executor<E> {
         Ok((first, other.map_or_else(|| Bytes::copy_from_slice(range.end), |span| span.start)))
     }
 
-    /// If `view` lacks versions that an export of the changes from `since` to `version` needs: the timestamp at which
-    /// the gap ends.
+    /// Checks whether `view` lacks versions that an export of the changes from `since` to `version` needs. If so,
+    /// returns the timestamp at which the gap ends.
     pub(crate) fn missing_up_to(
         &self,
         view: &RegionView<E::View>,
         since: Option<Timestamp>,
         version: Timestamp,
     ) -> Result<Option<Timestamp>, ExecuteError> {
-        // After the view: what is missing from it was removed after the safe point rose.
+        // The safe point is read after the view, because versions are removed only after the safe point has advanced.
         let collected = Some(self.safe_point()).filter(|safe_point| *safe_point > since.unwrap_or(version));
         let readable = Timestamp(self.raftstore.standby_mark_of(view)?.readable_from(version.0));
         Ok(collected.or((readable > version).then_some(readable)))

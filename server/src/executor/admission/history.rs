@@ -1,5 +1,5 @@
-//! Requests from an earlier history of the cluster: requests whose keys contain an id that was looked up in that
-//! history, and transactions that began before a loss of data. See `docs/design/histories.md`.
+//! Rejects requests from an earlier history (timeline) of the cluster: requests whose keys contain an id that was
+//! looked up in that history, and transactions that began before a loss of data. See `docs/design/histories.md`.
 //!
 //! Every timestamp from placement carries the current history, so most requests need no call to placement.
 
@@ -24,7 +24,7 @@ const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 pub(super) struct KnownHistory {
     /// The list of histories that placement returned last; `None` in a cluster without placement.
     lineage: Option<Mutex<Lineage>>,
-    /// The highest epoch of a standby mark under which a timestamp was requested to learn the history.
+    /// The highest standby mark epoch for which this store has confirmed the history by allocating a timestamp.
     checked_epoch: AtomicU64,
 }
 
@@ -34,8 +34,8 @@ impl KnownHistory {
     }
 }
 
-/// The last timestamp whose commits `history` has inherited. In a copy of a running cluster, the timestamp bound is
-/// ahead of the data, but the counter of receipts is not.
+/// The last timestamp whose commits `history` has inherited. In a disk copy of a running cluster, the oracle's stored
+/// upper bound is ahead of the data, but the receipt counter is not.
 fn kept_up_to(history: &History) -> u64 {
     if history.cause() == Cause::Election { history.branch_ts.min(history.receipts) } else { history.branch_ts }
 }
@@ -53,7 +53,7 @@ impl<E: Engine> Executor<E> {
         self.admission.history.lineage.is_some()
     }
 
-    /// All keys, if data that the transaction `start_ts` may have read was lost since.
+    /// Returns a conflict on all keys if data that the transaction `start_ts` may have read has been lost since.
     pub(super) async fn lost_keys(
         &self,
         permit: &Permit,
@@ -67,7 +67,7 @@ impl<E: Engine> Executor<E> {
         Ok(lost_at.map(|lost_at| RestoredKeys::after_loss(start_ts, lost_at)))
     }
 
-    /// The first timestamp of a history that may lack what was read at `start_ts`.
+    /// The first timestamp of a history that may lack data which was read at `start_ts`, if there is such a history.
     ///
     /// While placement is unavailable, only a region that this store has led since `start_ts` is known to be complete.
     async fn loss_after(&self, region: RegionId, start_ts: Timestamp) -> Result<Option<Timestamp>, Rejection> {

@@ -1,6 +1,6 @@
-//! Gives the regions on an old disk the standby mark that placement's record implies.
-//! Each epoch has one state, so this has the effect of a delayed step of the command that entered the epoch.
-//! A standby's region stays closed: its promotion would also have removed the transactions that had arrived in part.
+//! Restores the standby marks that the regions on an old disk have lost, from placement's replication record. Each
+//! epoch has only one state, so setting a mark is equivalent to a delayed step of the command that began the epoch. A
+//! standby's region stays closed, because its promotion would also have removed partially replicated transactions.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const REGIONS_AT_ONCE: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Executor<E> {
-    /// Runs until it is dropped.
+    /// Restores lost marks until the future is dropped.
     pub(crate) async fn restore_lost_marks(self) {
         let mut marks = self.admission.disk_check.mark.subscribe();
         while !failpoint::is_on(KEEP_OLD_MARKS) {
@@ -32,14 +32,14 @@ impl<E: Engine> Executor<E> {
                 let _ = marks.changed().await;
                 continue;
             }
-            // It fails where another store leads. That may change, so it is repeated until the mark has arrived.
+            // A step fails in a region that another store leads. The leader may change, so retry until the mark is set.
             let steps = stream::iter(lost).map(|(region, mark)| self.set_mark(region, mark));
             steps.buffer_unordered(REGIONS_AT_ONCE).count().await;
             tokio::time::sleep(RETRY_AFTER).await;
         }
     }
 
-    /// Gives a region that this store leads the standby mark `mark`.
+    /// Sets the standby mark of a region that this store leads.
     pub(in crate::executor) async fn set_mark(
         &self,
         region_id: RegionId,

@@ -1,5 +1,5 @@
-//! Admission decides whether a region serves a request. Only this module takes read views and builds proposals, and
-//! both require an [`Access`], so a command cannot omit a check.
+//! Admission decides whether a region serves a request. A command takes read views and builds proposals only through
+//! this module, and must name its [`Access`] to do so. A command therefore cannot omit a check.
 //!
 //! ```text
 //!   routing ──► check_before_view ──► view ──► check_after_view ──► command ──► Permit ──► propose
@@ -69,7 +69,7 @@ impl Admission {
         Self { disk_check: Arc::new(DiskCheck::new(has_placement)), history, standby: Arc::default() }
     }
 
-    /// The state of a region that has `mark`. An open region on a current disk costs no lock.
+    /// The state of a region that has `mark`. For an open region on a current disk, this method takes no mutex.
     fn state(&self, mark: StandbyMark) -> RegionState {
         let (disk, lost_mark) = self.disk_check.status(&mark);
         let mut state = RegionState { disk, mark, lost_mark, resolved_ts: None, is_fenced: None };
@@ -144,7 +144,7 @@ impl<E: Engine> Executor<E> {
         let (keys, access) = (command.keys().map(Key::as_encoded), Access::Command { locks_for: command.locks_for() });
         let (_, permit) = self.admit_write(context, keys, command.adds_data(), access).await?;
         let charge = self.budget.charge(command.bytes())?;
-        // Only a transaction that is old, or older than the leadership, can have begun before a loss of data.
+        // Only a transaction that is old, or began before this leadership, can have begun before a loss of data.
         let is_recent =
             |start_ts: &Timestamp| self.commit_order.is_recent(&self.raftstore, permit.region_id, *start_ts);
         let lost_keys = match command.locks_for().filter(|start_ts| !is_recent(start_ts)) {
@@ -198,12 +198,12 @@ impl<E: Engine> Executor<E> {
         Ok(state)
     }
 
-    /// A follower's state may be out of date, so its client is sent to the leader instead of being rejected.
+    /// Prefers a routing error to `rejection`. A follower's state may be out of date, so the leader must decide.
     fn routing_error_or(&self, context: &RequestContext, rejection: Rejection) -> Rejection {
         self.admit(context, []).err().map_or(rejection, Rejection::from)
     }
 
-    /// Proposes `batch` before it returns. The future wakes the Raft loop, and resolves when the batch is applied or
+    /// Proposes `batch` immediately. The returned future wakes the Raft loop, and resolves when the batch is applied or
     /// its outcome is unknown. `held` is dropped at that time, even if the future was dropped earlier.
     pub(super) fn propose(
         &self,

@@ -74,7 +74,8 @@ impl<E: Engine> Authorized<'_, E> {
                 let blocked =
                     self.checked(self.commit_order.record_read(|| keys.listed(), read, self.request.read_tag))?;
                 match self.wait_for_locks(blocked).await {
-                    // A reader of the newest version bypasses every lock but the first lock that it is shown.
+                    // A read of the newest version waits only for the first lock that the client sees, and bypasses
+                    // later locks. So it gets `server_is_busy` instead of this lock.
                     Err(lock) if matches!(keys, ReadKeys::One(_)) && read.version != Timestamp::MAX => {
                         return Ok(Err(KeyError::Locked(*lock)));
                     }
@@ -85,14 +86,14 @@ impl<E: Engine> Authorized<'_, E> {
         };
         let access = Access::Read { version: read.version, is_export: !self.request.export_ts.is_zero() };
         self.check_read_state(context, self.raftstore.standby_mark_of(&view)?, access).await?;
-        // A standby learns of a new history together with the timestamp at which it reads.
+        // Check again, because a standby learns of a new history together with its read timestamp.
         self.check_history(context.region_id).await?;
         let versions = self.check_versions(&view, read.version, keys)?;
         Ok(versions.and(self.check_export(&view, read.version, keys)?).map(|()| view))
     }
 
     /// Rejects a page of an export if a range deletion or a recovery may have removed versions that the page would
-    /// read. Other reads get what the deletion has left.
+    /// read. Other reads are not rejected, and see the data that remains.
     fn check_export(
         &self,
         view: &RegionView<E::View>,
@@ -107,8 +108,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let Some(scanned) = intersection(KeyRange::new(lower, upper), view.range()) else { return Ok(Ok(())) };
         let record = view.marks_record()?;
-        // Recoveries, and range deletions below cluster version 0.4, record no timestamp, but end a running export.
-        // On a standby, the mark says which versions are missing.
+        // Recoveries, and range deletions below cluster version 0.4, record no deletion timestamp. They raise the
+        // history number, which ends a running export. On a standby, the mark records which versions are missing.
         let is_standby = record.standby.state == StandbyState::Standby;
         let changed_at = record.spans(scanned).iter().map(|span| span.history).max();
         let changed_at = changed_at.filter(|at| !is_standby && *at > export_ts.0);
@@ -164,7 +165,7 @@ impl<E: Engine> Executor<E> {
         (lower, upper): (&Bytes, &Bytes),
     ) -> Result<RegionView<E::View>, Rejection> {
         let max_ts = match self.commit_order.wait_for_clock(max_ts).await {
-            // No transaction has begun later.
+            // No transaction has begun after the newest allocated timestamp.
             Err(KeyError::NotGivenOut { newest, .. }) => newest,
             _ => max_ts,
         };
@@ -208,8 +209,8 @@ impl<E: Engine> Executor<E> {
         Ok(restored_at.map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
     }
 
-    /// A timestamp above `version` if garbage collection has removed that version, or a standby has never received it.
-    /// The safe point is read after the view, because versions are removed only after the safe point has advanced.
+    /// A timestamp above `version` if that version was garbage-collected, or was never replicated to this standby. The
+    /// safe point is read after the view, because versions are removed only after the safe point has advanced.
     pub(in crate::executor) fn oldest_readable(
         &self,
         view: &RegionView<E::View>,

@@ -108,7 +108,7 @@ impl<E: Engine> Executor<E> {
             return Ok(self.raftstore().read_index(context).await?);
         }
         if let Err(error) = self.commit_order.wait_for_clock(version).await {
-            // The response has no field for a key error. A follower checks the timestamp itself before it asks.
+            // The response has no field for a key error. The follower has already checked the timestamp itself.
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
         self.request_resolved_ts(context);

@@ -28,7 +28,8 @@ impl RestoredKeys {
         Box::new(Self { start_ts, spans: Vec::new(), lost_at: Some(lost_at) })
     }
 
-    /// The conflict on the first key that was restored after the transaction read that key, at the given timestamp.
+    /// The conflict on the first key that was restored after the transaction read it. `keys` pairs each key with the
+    /// timestamp of that read.
     pub(in crate::executor) fn conflict<'k>(
         &self,
         keys: impl Iterator<Item = (&'k Key, Timestamp)>,

@@ -37,7 +37,7 @@ pub(super) struct RegionState {
     /// The mark that the region would have if its disk had not been replaced by an old copy.
     pub(super) lost_mark: Option<StandbyMark>,
     /// On a standby, the highest timestamp that the oracle has returned under this mark. Later versions belong to
-    /// transactions that may have arrived only in part.
+    /// transactions that may be only partially replicated.
     pub(super) resolved_ts: Option<Timestamp>,
     /// In a draining region, whether the cause is a fence and not a switchover; `None` until placement has responded.
     pub(super) is_fenced: Option<bool>,
@@ -55,7 +55,7 @@ pub(super) fn check_before_view(state: &RegionState, access: Access) -> Result<(
         Access::Read { .. } if state.limits_reads() && is_disk_unchecked || has_lost_standby_mark => {
             Err(Rejection::StandbyBehind)
         }
-        // An old disk must be neither advanced nor promoted.
+        // The disk may be an old copy, which must neither receive replicated changes nor be promoted.
         Access::Replicate if is_disk_unchecked => Err(Rejection::StandbyBehind),
         Access::Write => state.check_open(),
         Access::Read { .. } | Access::RawRead | Access::Command { .. } | Access::Replicate | Access::Maintain => Ok(()),
@@ -81,7 +81,7 @@ pub(super) fn check_after_view(state: &RegionState, access: Access) -> Result<()
 }
 
 impl RegionState {
-    /// The mark that the region has, or is about to get back.
+    /// The region's lost mark if it has one, and otherwise its current mark.
     pub(super) fn due_mark(&self) -> StandbyMark {
         self.lost_mark.unwrap_or(self.mark)
     }
@@ -108,8 +108,8 @@ impl RegionState {
         self.lost_mark.map(|due| due.state).filter(|state| *state != StandbyState::Open)
     }
 
-    /// True if the region has gone back to before its promotion. It may contain parts of transactions, and its resolved
-    /// timestamp is lost. A promotion in progress skips no epoch, so it does not match.
+    /// True if an old disk has returned the region to a state before its promotion. The region may contain partial
+    /// transactions, and its resolved timestamp is lost. A promotion in progress skips no epoch, so it does not match.
     fn precedes_promotion(&self) -> bool {
         let is_lost = |due: StandbyMark| due.epoch - self.mark.epoch >= ReplicationRecord::EPOCHS_OF_LOSS;
         self.mark.state == StandbyState::Standby && self.lost_mark.is_some_and(is_lost)

@@ -1,7 +1,7 @@
 //! What a store learns from placement about its cluster's role: a standby's resolved timestamp, and the fence.
 //!
-//! A standby has versions above its resolved timestamp, of transactions that have arrived in part. Its oracle returns
-//! the resolved timestamp, so a read is served only at or below a timestamp that the oracle returned before the view.
+//! Above its resolved timestamp, a standby has versions of partially replicated transactions. Its oracle returns the
+//! resolved timestamp, so a read is served only at or below a timestamp that the oracle returned before the view.
 
 use nokv_engine::Engine;
 use nokv_percolator::{KeyError, ReadPoint, Reply, Timestamp};
@@ -15,7 +15,7 @@ use super::rules::{Access, RegionState, check_after_view};
 use super::steps::{DueMarks, replication_record};
 use crate::executor::{Executor, Rejection};
 
-/// The responses of placement, each with the highest epoch of a standby mark for which it holds.
+/// Cached responses of placement, each with the highest standby mark epoch for which the response is valid.
 #[derive(Debug, Default)]
 pub(super) struct KnownRole {
     resolved_ts: Mutex<(u64, Timestamp)>,
@@ -27,7 +27,7 @@ pub(super) struct KnownRole {
 }
 
 impl KnownRole {
-    /// Adds what is known under the marks of `state`.
+    /// Fills in the resolved timestamp and the fence, if the cached values are valid for the marks of `state`.
     pub(super) fn complete(&self, state: &mut RegionState) {
         let ((resolved_epoch, resolved_ts), (fence_epoch, is_fenced)) =
             (*self.resolved_ts.lock(), *self.is_fenced.lock());
@@ -41,7 +41,7 @@ impl<E: Engine> Executor<E> {
     /// is changed to read at the resolved timestamp.
     pub(super) async fn resolve_read(&self, mark: StandbyMark, read: &mut ReadPoint) -> Result<Reply<()>, Rejection> {
         let known = &self.admission.standby.resolved_ts;
-        // Regions enter an epoch one by one. The response holds for every epoch that this store has seen so far.
+        // Regions enter an epoch one by one. The response is valid for every epoch that this store has seen so far.
         let epoch = mark.epoch.max(known.lock().0);
         let newest = self.commit_order.allocate().await.ok_or(Rejection::StandbyBehind)?;
         let mut known = known.lock();
@@ -83,7 +83,7 @@ impl<E: Engine> Executor<E> {
         Ok(self.record_fence(epoch.max(record.epoch), record.fenced || record.phase() == Phase::Rejoining))
     }
 
-    /// Records whether the cluster is fenced in `epoch`, and returns the answer for the highest known epoch.
+    /// Records whether the cluster is fenced in `epoch`. Returns whether it is fenced in the highest known epoch.
     pub(in crate::executor) fn record_fence(&self, epoch: u64, is_fenced: bool) -> bool {
         let mut known = self.admission.standby.is_fenced.lock();
         *known = (*known).max((epoch, is_fenced));

@@ -23,14 +23,14 @@ use crate::executor::{ExecuteError, Executor, Rejection};
 
 /// How long a store waits for placement's record. It is below the replicator's timeout for a request.
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long after the start of a store a request may still be a retry from before it.
+/// For this long after a store starts, a request may be a retry of a request from before the start.
 const RETRIES_LAST_MAX: Duration = Duration::from_secs(60);
 
-/// What a store knows of the marks that placement's record calls for.
+/// A cache of the standby mark that placement's replication record implies.
 #[derive(Debug)]
 pub(super) struct DueMarks {
     started: Instant,
-    /// The epoch and the state that need no further question.
+    /// The epoch and the state that are allowed without another request to placement.
     known: Mutex<(u64, StandbyState)>,
 }
 
@@ -41,8 +41,9 @@ impl Default for DueMarks {
 }
 
 impl DueMarks {
-    /// True if the record has reached `epoch`, and calls for `state`. A replicator stores the record first, but its
-    /// request can outlive that: the cluster may have returned from old disks, and nothing would lift the mark.
+    /// True if placement's record has reached `epoch`, and implies `state`. A replicator stores the record before it
+    /// sends a request, but the cluster may since have restarted from old disks and lost the record. A mark that such a
+    /// request set would never be removed.
     async fn allow(
         &self,
         (epoch, state): (u64, StandbyState),
@@ -53,7 +54,7 @@ impl DueMarks {
         }
         let due = match record.await {
             Ok(record) => implied_mark(&record),
-            // A store that is cut off from placement must not hold up a promotion or a fence.
+            // A store that cannot reach placement must not block a promotion or a fence.
             Err(_) if self.started.elapsed() > RETRIES_LAST_MAX => StandbyMark { epoch, state, ..Default::default() },
             Err(reason) => return Err(RegionError::ServerIsBusy { reason, backoff_ms: 200 }),
         };
@@ -62,7 +63,7 @@ impl DueMarks {
     }
 }
 
-/// Asks placement for its record.
+/// Fetches the replication record from placement.
 pub(super) async fn replication_record(client: &Client) -> Result<ReplicationRecord, String> {
     let client = client.with_deadline(RECORD_WAIT_MAX);
     let asked = client.call_placement("request to placement", |leader| async move {

@@ -4,7 +4,7 @@
 //! A chosen timestamp is never ahead of the cluster's clock. So if another region falls back to two-phase commit, the
 //! timestamp that the client then allocates is above every chosen timestamp.
 //!
-//! A *blind write* has read nothing. In one phase it conflicts with no commit, and commits above the newest record.
+//! A *blind write* has read nothing. In one-phase commit it commits above the newest record instead of conflicting.
 
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, SERVE_FUTURE_READS};
@@ -23,7 +23,7 @@ const BLIND_WRITE_TIMESTAMPS: u32 = 512;
 pub(in crate::executor) enum OracleRequest {
     /// The timestamp of the leadership.
     LeaderTs,
-    /// Also a confirmation that the clock has reached this timestamp.
+    /// The timestamp of the leadership, and a confirmation that the clock has reached this timestamp.
     Clock(Timestamp),
     /// Timestamps above the newest records of the command's keys.
     AboveRecords,
@@ -43,7 +43,7 @@ impl CommitOrder {
         Some(announced)
     }
 
-    /// What is missing before the store may choose the commit timestamp of `command`, if anything.
+    /// The oracle request, if any, that must complete before the store may choose the commit timestamp of `command`.
     pub(in crate::executor) fn missing_for_choice(
         &self,
         leadership: Leadership,

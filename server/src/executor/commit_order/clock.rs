@@ -22,7 +22,8 @@ use super::{CommitOrder, OracleRequest, WRITE_AHEAD_MAX_MS};
 const READ_AHEAD_MAX_MS: u64 = 100;
 /// While the oracle does not respond, a read is rejected only if it is this far ahead of the estimate.
 const READ_AHEAD_WITHOUT_ORACLE_MS: u64 = 10_000;
-/// The oracle is retried for this long before that rejection. Clients do not retry it, and the clock may have jumped.
+/// The oracle is retried for this long before such a read is rejected. Clients do not retry the rejection, and the
+/// clock may have jumped forward.
 const RETRY_MAX: Duration = Duration::from_millis(800);
 /// While the oracle does not respond, a write is rejected only if it is this far ahead of this store's own clocks.
 const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
@@ -127,7 +128,7 @@ fn physical_us(timestamp: Timestamp) -> i64 {
 
 impl CommitOrder {
     /// Waits if a read at `version` is slightly ahead of the clock, and rejects the read if it is further ahead. Call
-    /// this function before the read is recorded. While the oracle is unavailable, reads within ten seconds pass.
+    /// this function before the read is recorded. While the oracle is unavailable, a read may be ten seconds ahead.
     pub(in crate::executor) async fn wait_for_clock(&self, version: Timestamp) -> Reply<()> {
         let is_known = version == Timestamp::MAX || version <= self.max_ts() || failpoint::is_on(SERVE_FUTURE_READS);
         if is_known || self.clock().has_reached(version) {
@@ -161,7 +162,8 @@ impl CommitOrder {
         }
     }
 
-    /// Rejects the timestamp of a write if it is far ahead of a new timestamp, or else of this store's own clocks.
+    /// Rejects the timestamp of a write if it is far ahead of a newly allocated timestamp. If the oracle is
+    /// unavailable, the write is compared with this store's estimate and wall clock instead.
     pub(super) async fn check_against_oracle(&self, ts: Timestamp, wall_clock_ms: u64) -> Reply<()> {
         let own = || self.clock().now().unwrap_or_default().max(Timestamp::compose(wall_clock_ms, 0));
         let (newest, allowed_ms) = match self.allocate().await {
@@ -181,10 +183,11 @@ impl CommitOrder {
         }
     }
 
-    /// Waits until a write is `applied`, and overlaps that wait with the requests to the oracle that follow from it.
+    /// Waits until a write is `applied`. The oracle requests that the write needs run concurrently with that wait.
     ///
-    /// If the store has chosen a commit timestamp, the oracle must pass it before the client learns of the commit.
-    /// Otherwise `unsynced` is a leadership without a timestamp, whose later commands need fewer lookups with one.
+    /// If the store has chosen a commit timestamp, the oracle must pass that timestamp before the client learns of the
+    /// commit. Otherwise, if `unsynced` names a leadership without a timestamp, that timestamp is fetched, so that
+    /// later commands need fewer lookups.
     pub(in crate::executor) async fn await_applied<E: Engine>(
         &self,
         (raftstore, unsynced): (&Raftstore<E>, Option<Leadership>),
@@ -206,8 +209,8 @@ impl CommitOrder {
         self.wait_until_passed(chosen_ts).await
     }
 
-    /// Waits until every later timestamp is at least `ts`. The estimate does not count, because an oracle that is
-    /// unavailable may return with an earlier clock.
+    /// Waits until every timestamp that is allocated later is at least `ts`. The estimate is not sufficient, because an
+    /// unavailable oracle may return with an earlier clock.
     ///
     /// # Errors
     /// [`RegionError::StaleCommand`] after a timeout. A commit is not undone.

@@ -1,16 +1,18 @@
 //! Commit floors detect programs that allocate their commit timestamp before their prewrite has responded.
 //!
-//! The *floor* of a transaction is the latest read or copy of its keys when they were locked. A correct client commits
-//! above the floor. A primary key that commits at or below the floor is rolled back. A secondary key must follow its
-//! primary, so the copies that have missed the commit are invalidated instead.
+//! The *floor* of a transaction is the timestamp of the latest read or copy of its keys before they were locked. A
+//! correct client commits above the floor. A commit of the primary key at or below the floor rolls the transaction
+//! back. A secondary key must follow its primary, so the copies that have missed the commit are invalidated instead.
 //!
-//! A floor must therefore be older than the response to any attempt of the prewrite, on any leader. The floor is read
-//! first, and then a view shows that no attempt can have responded.
+//! A client may allocate its commit timestamp after the response to any attempt of its prewrite, on any leader. So the
+//! floor must be older than all such responses. The store reads the floor first, and then uses a view to prove that no
+//! attempt can have responded yet.
 //!
-//! The copied timestamp is stored in each lock, so later leaders know it. It is not `min_commit_ts`, because readers
-//! push that field, and not every client can then commit later. A table in memory adds the reads, and serves counters
-//! and clusters below version 0.4. A new leader lacks the table, so a rejected transaction is rolled back first.
-//! Otherwise a delayed copy of its commit could succeed on the new leader.
+//! Each lock stores the copied timestamp, so that later leaders know it. `min_commit_ts` is not used for this, because
+//! readers push that field, and not every client can then commit at a later timestamp. An in-memory table adds the
+//! reads, and also covers counter timestamps and clusters below version 0.4. A new leader lacks the table, so the store
+//! rolls a transaction back before it rejects the commit. Otherwise a delayed duplicate of the commit could succeed on
+//! the new leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -161,7 +163,7 @@ impl<E: Engine> Executor<E> {
         let reads = &self.commit_order.reads;
         let copied = reads.copied(region);
         let found = reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default());
-        // A counter is below all reads at the cluster's timestamps. Of those, only a change feed would miss the commit.
+        // A counter is below every read at a cluster timestamp, but only a change feed would miss the commit.
         let read = match command.start_ts.is_counter() {
             true if self.resolved.has_feed(region) => found.counter.max(copied),
             true => found.counter,
@@ -187,8 +189,9 @@ impl<E: Engine> Executor<E> {
                 .is_ok_and(|(view, _)| Leadership::of(&view) == leadership)
     }
 
-    /// Adds the reads and copies from before the locks were applied, and waits until the prewrite may respond. No other
-    /// attempt responds meanwhile: on this store by [`PrewriteOrder`], and on other stores while the leadership lasts.
+    /// Raises the floor to the reads and copies that preceded the applied locks, and waits until the prewrite may
+    /// respond. No other attempt responds meanwhile: [`PrewriteOrder`] holds back the attempts on this store, and no
+    /// other store can respond while this leadership lasts.
     pub(in crate::executor) async fn finish_prewrite(
         &self,
         pending: PendingFloor<'_>,
@@ -212,8 +215,9 @@ impl<E: Engine> Executor<E> {
 }
 
 impl<'a, E: Engine> Authorized<'a, E> {
-    /// The floor of a prewrite that has no view yet. If that view lacks one of the locks, the floor counts, even if
-    /// this attempt fails later. Without an oracle, only counters have a floor: nothing limits other reads.
+    /// Reads the floor of a prewrite before its view is taken. If that view lacks one of the locks, the floor is
+    /// recorded, even if this attempt fails later. Without an oracle, only a transaction with a counter timestamp has a
+    /// floor, because nothing limits the timestamps of other reads.
     pub(in crate::executor) async fn floor_on_arrival(&self, region: RegionId, command: &Prewrite) -> PendingFloor<'a> {
         let order = &self.executor.commit_order;
         let mut pending = PendingFloor { order, floor: None, place: None, recorded_under: None };
@@ -221,8 +225,9 @@ impl<'a, E: Engine> Authorized<'a, E> {
             return pending;
         }
         let floor = pending.floor.insert(self.current_floor(region, command));
-        // The standby may have passed the commit timestamp on another store. A client that sets `min_commit_ts` can
-        // allocate another timestamp, and NoKV's own client, which waits for the standby itself, follows the rule.
+        // The standby may already have passed the commit timestamp on another store. Two kinds of client are exempt. A
+        // client that sets `min_commit_ts` can allocate another timestamp. NoKV's own client, which waits for the
+        // standby itself, never allocates its commit timestamp early.
         let may_be_early =
             self.request.standby_wait.is_some() && command.min_commit_ts.is_zero() && !self.request.is_mutate;
         let may_be_passed = if command.start_ts.is_counter() {

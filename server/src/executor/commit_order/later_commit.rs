@@ -239,7 +239,7 @@ impl<E: Engine> Authorized<'_, E> {
                     }
                     // The lock's `min_commit_ts` is also a safe timestamp, so the commit does not need placement.
                     let now = order.allocate().await.unwrap_or_default();
-                    // But `min_commit_ts` can be in the future, because such reads pass while placement is down.
+                    // But it can be in the future, because future reads are served while placement is down.
                     if !order.clock().has_reached(min_commit_ts) {
                         order.wait_until_passed(min_commit_ts).await.map_err(|_| ahead_of_clock())?;
                     }
@@ -268,8 +268,9 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl CommitOrder {
-    /// Waits until the oracle passes a commit timestamp that it has not allocated, so that the caller's next
-    /// transaction sees the commit. A raised timestamp that the clock has reached is at most an allocated one plus 1.
+    /// Waits until the oracle passes a commit timestamp that the oracle did not allocate, so that the caller's next
+    /// transaction sees the commit. If the clock has reached a raised timestamp, that timestamp exceeds an allocated
+    /// timestamp by at most 1, so one more allocation is enough.
     ///
     /// # Errors
     /// The clock has not reached a raised timestamp in time. The commit is not undone.

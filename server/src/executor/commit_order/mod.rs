@@ -1,5 +1,8 @@
-//! The one owner of commit order: no transaction commits at or below a timestamp at which one of its keys was read or
-//! copied. See `docs/design/commit-order.md`. Only this module calls the timestamp oracle.
+//! Enforces commit order: no transaction commits at or below a timestamp at which one of its keys was read or copied.
+//! See `docs/design/commit-order.md`. Only this module calls the timestamp oracle.
+//!
+//! A *copy* is a read of a whole region whose result is kept elsewhere, by a change feed, a backup or a standby. A
+//! *counter* is a timestamp that a program generates itself, and that cannot be compared with the oracle's timestamps.
 //!
 //! | caller | calls |
 //! | --- | --- |
@@ -184,7 +187,7 @@ impl CommitOrder {
         self.in_memory_locks.raise(at);
     }
 
-    /// Begins to copy any regions at `version`. Returns the in-memory locks to wait for before `record_copy`.
+    /// Begins a copy of one or more regions at `version`. Returns the in-memory locks to wait for before `record_copy`.
     pub(super) fn begin_copy(&self, version: Timestamp) -> nokv_percolator::Result<Vec<Blocked>> {
         self.in_memory_locks.before_scan(&ReadPoint::snapshot(version), KeyRange::ALL)
     }
@@ -235,7 +238,7 @@ impl CommitOrder {
         }
     }
 
-    /// True if this store has led `region` since before `start_ts`.
+    /// True if this store has led `region` since before `ts`.
     pub(super) fn has_led_since<E: Engine>(&self, raftstore: &Raftstore<E>, region: RegionId, ts: Timestamp) -> bool {
         Leadership::here(raftstore, region).and_then(|it| self.leader_ts(it)).is_some_and(|it| it.timestamp <= ts)
     }
@@ -246,8 +249,8 @@ impl CommitOrder {
             && self.has_led_since(raftstore, region, start_ts)
     }
 
-    /// The records that a command need not look up. Records of other leaders precede the leadership's timestamp, and
-    /// this store has recorded its own.
+    /// The records that a command need not look up. The records of other leaders precede the leadership's timestamp,
+    /// and this store tracks the records that it has written itself.
     pub(super) fn known_records(&self, leader_ts: Option<LeaderTs>) -> KnownRecords<'_> {
         let Some(LeaderTs { timestamp, allocated_at, since_origin, .. }) = leader_ts else { return KnownRecords::NONE };
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -317,8 +320,8 @@ impl<E: Engine> Executor<E> {
         self.timestamp_reads().await;
     }
 
-    /// Allocates the timestamp of each leadership as soon as the leadership begins. A timestamp that waited for the
-    /// first write would be above the commit timestamp which that write brings. Returns if there is no oracle.
+    /// Allocates the timestamp of each leadership as soon as the leadership begins. If the allocation waited for the
+    /// first write, the result would be above that write's commit timestamp. Returns only if there is no oracle.
     pub(crate) async fn timestamp_leaderships(&self) {
         let (order, raftstore) = (&self.commit_order, &self.raftstore);
         while order.has_oracle() {

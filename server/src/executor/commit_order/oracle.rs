@@ -1,5 +1,5 @@
 //! A store's requests to the timestamp oracle. Each response updates the estimate of the cluster's clock, and gives a
-//! timestamp to the earlier reads of the newest version. After a failure, requests back off instead of waiting.
+//! timestamp to the earlier reads of the newest version. During the backoff after a failure, requests fail immediately.
 
 use std::sync::Arc;
 use std::time::Duration;

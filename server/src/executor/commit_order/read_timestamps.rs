@@ -44,8 +44,8 @@ impl Reads {
     }
 }
 
-/// Identifies a client's reads of the newest version, and increases with time; 0 = no client. With a tag, a prewrite
-/// states that this client's reads up to the tag ended before the commit timestamp was allocated.
+/// Identifies a client's reads of the newest version, and increases with time; 0 = no client. A prewrite that carries a
+/// tag declares that the client's reads up to that tag ended before the commit timestamp was allocated.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTag(pub(crate) u64);
 
@@ -135,7 +135,8 @@ impl ReadTimestamps {
         unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
     }
 
-    /// The floor of new locks: the region's copied timestamp, or `at_least`. No copy passes it until it is dropped.
+    /// The floor of new locks: the region's copied timestamp, or `at_least` if that is higher. No copy advances past
+    /// the floor until the returned value is dropped.
     pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         let mut regions = self.regions.lock();
         let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();

@@ -1,5 +1,6 @@
 //! Gives a timestamp to reads of the newest version, without a request to the oracle for each read. A *turn* is the
-//! interval between two such requests of a store. The response to the second is above everything that began before it.
+//! interval between two of a store's requests to the oracle. The request that ends a turn returns a timestamp that was
+//! allocated after every read of that turn began.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

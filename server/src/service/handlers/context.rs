@@ -33,8 +33,8 @@ pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
     })
 }
 
-/// The other properties of a request. The Rust client of release 0.4 sends two of them in fields of kvproto that have
-/// other meanings, `request_source` and `task_id`.
+/// Decodes the properties of a request other than its routing. The Rust client of release 0.4 sends two of them in
+/// kvproto fields that have other meanings: `request_source` and `task_id`.
 pub(crate) fn request_info(client: ClientKind, context: Option<&kvrpcpb::Context>) -> RequestInfo {
     let Some(context) = context else { return RequestInfo { client, ..RequestInfo::default() } };
     RequestInfo {

@@ -1,12 +1,12 @@
-//! Answers about keys in the wire's words. The wire has a message for most of them; where it has only a text, it is
-//! `retryable` or `abort` by what the client is to do.
+//! Converts Percolator's key errors to kvproto's. kvproto has a message for most errors. Any other error becomes a
+//! string: in `retryable` if the client should retry the transaction, and in `abort` otherwise.
 
 use nokv_percolator::{Assertion, ConflictReason, KeyError, LockInfo, LockKind, Timestamp, WaitFor};
 use nokv_proto::errors::{self, ErrorCode, released};
 use nokv_proto::kvrpcpb::write_conflict::Reason;
 use nokv_proto::{deadlock, kvrpcpb};
 
-/// A key error as clients know it; exactly one of its fields is set.
+/// Converts a key error to kvproto's form. Exactly one field of the result is set.
 pub(crate) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
     let text = error.to_string();
     let mut out = kvrpcpb::KeyError::default();
@@ -44,7 +44,7 @@ pub(crate) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
         KeyError::Committed { .. } | KeyError::RolledBack { .. } | KeyError::CommitTsNotAfterStart { .. } => {
             out.abort = text;
         }
-        // TiKV's name for it, which clients look for in the text.
+        // Clients search the message for TiKV's name of this error.
         KeyError::PessimisticLockNotFound { .. } => out.abort = format!("{}: {text}", released::LOCK_LOST),
         KeyError::TxnNotFound { start_ts, primary } => {
             out.txn_not_found = Some(kvrpcpb::TxnNotFound { start_ts: start_ts.0, primary_key: primary });
@@ -64,8 +64,8 @@ pub(crate) fn to_wire(error: KeyError) -> kvrpcpb::KeyError {
     out
 }
 
-/// As in TiKV, the chain ends with the refused transaction's own wait, and `deadlock_key` is that transaction's key
-/// for which another one waits.
+/// As in TiKV, the chain ends with the rejected transaction's own wait. `deadlock_key` is the key that this transaction
+/// holds and that another transaction waits for.
 fn deadlock_to_wire(lock: LockInfo, mut chain: Vec<WaitFor>) -> kvrpcpb::Deadlock {
     let deadlock_key = chain.last().map(|wait| wait.key.clone()).unwrap_or_default();
     let own = chain.len().min(1);
@@ -74,8 +74,8 @@ fn deadlock_to_wire(lock: LockInfo, mut chain: Vec<WaitFor>) -> kvrpcpb::Deadloc
     kvrpcpb::Deadlock { lock_ts: lock.start_ts.0, lock_key: lock.key, deadlock_key, wait_chain, ..Default::default() }
 }
 
-/// The error of a commit as TiKV has it, which does not distinguish a transaction that was rolled back from one of
-/// which nothing is known. Programs look for the name in the text, and begin their transaction again.
+/// Converts the error of a commit. Like TiKV, it does not distinguish a rolled-back transaction from an unknown
+/// transaction. Applications search the message for `TxnLockNotFound`, and then restart the transaction.
 pub(crate) fn of_commit(error: KeyError) -> kvrpcpb::KeyError {
     let text = error.to_string();
     match error {
@@ -88,29 +88,29 @@ pub(crate) fn of_commit(error: KeyError) -> kvrpcpb::KeyError {
     }
 }
 
-/// The error of a reply, if it has one, as responses carry it.
+/// The error of `reply`, if any, in the form that responses use.
 pub(crate) fn of_reply<T>(reply: Result<T, KeyError>) -> Option<Box<kvrpcpb::KeyError>> {
     reply.err().map(|error| Box::new(to_wire(error)))
 }
 
-/// An error of a whole answer that consists of pairs: in a field of its own, which client-go reads, and in a pair,
-/// where client-rust and TinyKV's clients look for it.
+/// Encodes an error that applies to a whole response of pairs. client-go reads the response's `error` field, while
+/// client-rust and TinyKV's clients read the error from a pair, so the error is returned in both places.
 pub(crate) fn of_whole(error: kvrpcpb::KeyError) -> (Option<Box<kvrpcpb::KeyError>>, Vec<kvrpcpb::KvPair>) {
     let error = Some(Box::new(error));
     (error.clone(), vec![kvrpcpb::KvPair { error, ..Default::default() }])
 }
 
-/// Who waits for whose lock.
+/// Converts an edge of the wait-for graph to kvproto's form.
 pub(crate) fn wait_to_wire(wait: WaitFor) -> deadlock::WaitForEntry {
     deadlock::WaitForEntry { txn: wait.txn.0, wait_for_txn: wait.holder.0, key: wait.key, ..Default::default() }
 }
 
-/// The same from the wire.
+/// The inverse of [`wait_to_wire`].
 pub(crate) fn wait_from_wire(wait: deadlock::WaitForEntry) -> WaitFor {
     WaitFor { txn: Timestamp(wait.txn), holder: Timestamp(wait.wait_for_txn), key: wait.key }
 }
 
-/// A lock as clients know it.
+/// Converts a lock to kvproto's form.
 pub(crate) fn lock_to_wire(lock: LockInfo) -> kvrpcpb::LockInfo {
     let kind = match lock.kind {
         LockKind::Put => kvrpcpb::Op::Put,

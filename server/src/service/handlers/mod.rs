@@ -1,5 +1,5 @@
 //! The handlers of all three store protocols. Each validates a kvproto request, runs it on the executor and builds the
-//! response. A handler that reaches keys takes an `Authorized` executor, which only a permission check produces.
+//! response. A handler that accesses keys takes an `Authorized` executor, which only a permission check produces.
 
 pub(super) mod answer;
 pub(super) mod context;

@@ -46,7 +46,8 @@ pub(crate) fn to_wire(rejection: Rejection, keys: KeySpace) -> Result<Box<errorp
     }
 }
 
-/// client-go checks `stale_command` first, and would retry a request that it should report as undetermined.
+/// Removes `stale_command` from an undetermined result. client-go checks `stale_command` first, and would retry a
+/// request that it should report as undetermined.
 fn undetermined_alone(mut error: errorpb::Error) -> errorpb::Error {
     if error.undetermined_result.is_some() {
         error.stale_command = None;

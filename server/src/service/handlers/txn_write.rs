@@ -26,7 +26,7 @@ use super::region_error::KeySpace;
 use crate::executor::{Authorized, CommitRejection, NotCommitted, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
-/// How long a status check tries to finish an async commit, before it reports the lock as alive.
+/// How long a status check tries to resolve an async commit before it reports the lock as alive.
 const FINISH_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) async fn commit<E: Engine>(
@@ -52,7 +52,7 @@ pub(crate) async fn commit_with<E: Engine>(
     })
 }
 
-/// Like [`commit_with`], but also rolls the transaction back if its primary was pushed above the timestamp.
+/// Like [`commit_with`], but also rolls the transaction back if the primary's `min_commit_ts` is above the timestamp.
 pub(crate) async fn commit_or_roll_back<E: Engine>(
     executor: Authorized<'_, E>,
     request: CommitRequest,
@@ -130,7 +130,7 @@ pub(crate) async fn batch_rollback<E: Engine>(
     })
 }
 
-/// TiKV's clients send this request only for a lock that they have met, or for their own transaction.
+/// TiKV's clients send this request only for a lock that they have encountered, or for their own transaction.
 pub(crate) async fn check_txn_status<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
@@ -185,7 +185,7 @@ pub(crate) async fn check_or_finish_txn<E: Engine>(
 ) -> Result<CheckTxnStatusResponse, Status> {
     let response = txn_status(executor, request.clone(), false).await?;
     let start_ts = Timestamp(request.lock_ts);
-    // The store's client judges the lock again by the cluster's clock, which says nothing about a counter.
+    // The store's client checks the TTL again by the cluster's clock, which does not apply to a counter timestamp.
     let has_expired =
         executor.orders_commit(start_ts) && start_ts.ttl_over(response.lock_ttl, Timestamp(request.current_ts));
     // A caller that may not write all keys of the lock has received an error, and no lock.
@@ -221,9 +221,9 @@ pub(crate) async fn check_secondary_locks<E: Engine>(
     answer(result, KeySpace::Transactional, |reply| secondary_locks_response(reply, &command.keys))
 }
 
-/// To a client, fewer locks than keys mean that the transaction is decided: committed if there is a timestamp, else
-/// rolled back. The executor's refusal for a lock that the caller may not change has only that lock, so it must never
-/// reach a client without an error.
+/// If a response has fewer locks than keys, the client takes the transaction as decided: committed if the response has
+/// a timestamp, and rolled back otherwise. When the executor rejects the command because the caller may not change a
+/// lock, its reply contains only that lock. Such a reply must never reach a client without an error.
 fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSecondaryLocksResponse {
     match reply {
         SecondaryLocks::AllLocked(locks) => {

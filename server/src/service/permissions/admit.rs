@@ -1,5 +1,5 @@
-//! Who may make a call on the gRPC port at all, by the row of `call_rights.rs` that names it.
-//! What the call may be about is looked at where it is served.
+//! Decides whether a caller may make a call on the gRPC port, by the call's row in `call_rights.rs`.
+//! The keys of the request are checked later, by the service.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,28 +21,28 @@ use crate::access::{Access, is_guessing};
 use crate::audit::{Audit, AuditedChange, NO_ROOM, Record};
 use crate::response_memory::Connection;
 
-/// Calls that reach keys and stay open for as long as their clients like.
+/// Streaming calls that access keys, and stay open for as long as the client wants.
 pub(super) const STREAMS: [&str; 3] =
     ["/nokvpb.ChangeFeed/Subscribe", "/nokvpb.StoreFeed/Follow", "/tikvpb.Tikv/BatchCommands"];
 
 /// The call that lists the keys for which transactions wait.
 pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
 
-/// Calls of etcd, whose keys stand for what has calls of its own.
+/// The prefix of etcd's KV calls. Their keys stand for state that NoKV also serves through other calls.
 const ETCD: &str = "/etcdserverpb.KV/";
 
-/// Calls whose service decides by the request what they need, and writes the outcome to the audit log.
+/// Calls whose required permission depends on the request. Their service checks the permission and audits the outcome.
 const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedState/GetFeed"];
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 
-/// It can check the rights on keys for a command that will need them.
+/// This call needs a scope, because it can check permissions on keys ahead of a command that will need them.
 const STANDBY_STEP: &str = "/nokvpb.Standby/Step";
 /// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
 const REPLICATING: [&str; 3] =
     ["/nokvpb.MetadataCopy/ReadMetadata", STANDBY_STEP, "/nokvpb.Replication/AdvanceReplication"];
 
-/// The call that changes users and roles, and the one that shows them.
+/// The call that changes users and roles, and the call that lists them.
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
 const LOOK: &str = "/nokvpb.Placement/GetAccess";
 
@@ -50,7 +50,7 @@ const LOOK: &str = "/nokvpb.Placement/GetAccess";
 #[derive(Debug, Default)]
 pub(in crate::service) struct Admission {
     pub(in crate::service) access: Access,
-    /// This node as a client of its cluster.
+    /// This node's client of its own cluster.
     pub(super) node: Option<Client>,
     audit: Audit,
     pub(super) usages: Usages,
@@ -61,11 +61,13 @@ impl Admission {
         Self { access, node, audit, usages: Usages::default() }
     }
 
-    /// Admits a request, and returns its scope. A call that needs no further check may get none, and is then refused
-    /// by [`RequestScope::of`] if its handler asks for one.
+    /// Admits a request, and returns its scope. A call that needs no further check may get no scope. If its handler
+    /// requests a scope anyway, [`RequestScope::of`] rejects the request.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED`, `PERMISSION_DENIED` or `RESOURCE_EXHAUSTED`, with what to do.
+    /// `UNAUTHENTICATED`, `PERMISSION_DENIED` or `RESOURCE_EXHAUSTED`, with advice in the message. `UNIMPLEMENTED` for
+    /// an unknown call. `UNAVAILABLE` if the node has not loaded the users yet, or cannot audit an administrator's
+    /// call.
     pub(in crate::service) fn admit(
         self: &Arc<Self>,
         request: &Request<Body>,
@@ -86,8 +88,8 @@ impl Admission {
                     RequestScope::unrestricted()
                 }));
             }
-            // The table comes from placement, which elects no leader unless its members hear each other. With
-            // `--tls accept` they may have no certificates yet.
+            // The table of users comes from placement, which cannot elect a leader unless its members reach each other.
+            // With `--tls accept`, the members may have no certificates yet.
             if !rules.is_known() && peer.may_act_as_node() && super::is_of_nodes(path) {
                 return Ok(None);
             }
@@ -98,7 +100,7 @@ impl Admission {
             self.note(user, connection.address(), record)
         };
         let rights = self.access.rights_of(request.headers(), request.extensions()).inspect_err(|status| {
-            // Whoever guesses must not fill the log.
+            // A client that guesses tokens must not fill the audit log.
             if !is_guessing(status) {
                 note(peer.common_name().unwrap_or_default(), status.message());
             }
@@ -109,7 +111,7 @@ impl Admission {
         let is_decided_later = DECIDED_LATER.contains(&path);
         let is_routine = is_decided_later || REPLICATING.contains(&path);
         let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin)) && !is_routine;
-        // Nodes have no name there, unless they ask for a user.
+        // A node has an empty user name and is not audited, unless it calls on behalf of a user.
         let is_noted = !changes || rights.user().is_empty() || path == CHANGE || note(rights.user(), "allowed");
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {
             return Err(Status::unavailable(NO_ROOM));
@@ -121,7 +123,7 @@ impl Admission {
         Ok(is_about_keys.then(|| RequestScope::user(principal().with(revision, rights))))
     }
 
-    /// Writes to the audit log that a request was denied before its permissions were looked at.
+    /// Records in the audit log that a request was denied before its permissions were checked.
     pub(in crate::service) fn note_denial(&self, request: &Request<Body>, connection: &Connection, why: &Status) {
         if !is_guessing(why) {
             let user = connection.peer().and_then(|peer| peer.common_name()).unwrap_or_default();
@@ -129,7 +131,7 @@ impl Admission {
         }
     }
 
-    /// What the call needs, which the user has.
+    /// Checks the user's connection limit and permission for the call. Returns what the call requires.
     fn check(&self, request: &Request<Body>, connection: &Connection, rights: &Rights) -> Result<Needs, Status> {
         if let Some(usage) = self.usages.of(rights) {
             connection.hold(|| usage.connect(rights))?;
@@ -143,14 +145,14 @@ impl Admission {
             None => {}
         }
         needs.ok_or_else(|| {
-            // Clients fall back to older calls when they hear this.
+            // Clients fall back to older calls when they get this status.
             Status::unimplemented(format!("{:?} is not supported", ShownKey::new(path)))
         })
     }
 
-    /// Writes into the audit log what became of a call. False if there is no room.
+    /// Records the outcome of a call in the audit log. Returns false if the log cannot accept the record.
     pub(super) fn note(&self, user: &str, address: Option<SocketAddr>, record: Record) -> bool {
-        // Most nodes have none.
+        // Most nodes have no audit log.
         if !self.audit.is_on() {
             return true;
         }
@@ -158,7 +160,7 @@ impl Admission {
         self.audit.note(Record { user: user.to_owned(), address, ..record })
     }
 
-    /// What a change of users and roles is written to the audit log with, which its service does: it alone knows which.
+    /// The handle with which the service audits a change of users or roles. Only the service knows what has changed.
     pub(in crate::service) fn audited(&self, path: &str, connection: &Connection) -> Option<AuditedChange> {
         (path == CHANGE && self.audit.is_on()).then(|| AuditedChange::new(&self.audit, connection.address()))
     }
@@ -168,11 +170,11 @@ impl Admission {
 fn call_of(request: &Request<Body>) -> String {
     let path = request.uri().path();
     let call = path.trim_start_matches('/').to_owned();
-    // What is no call may be a key.
+    // An unknown path may contain a key, so it is redacted like a key.
     if needs_at(path, request.method()).is_some() { call } else { as_key(call) }
 }
 
-/// Whether a user with the right `monitor` and no grant may make the call at `path`. For the simulator.
+/// True if a user with the permission `monitor` and no grants may make the call at `path`. For the simulator.
 #[doc(hidden)]
 pub fn monitor_may_call(path: &str) -> bool {
     matches!(needs_of(path), Some(Needs::User | Needs::Right(Right::Monitor)))
@@ -183,7 +185,7 @@ fn needs_at(path: &str, method: &Method) -> Option<Needs> {
 }
 
 /// # Errors
-/// `PERMISSION_DENIED` if the user has neither this right nor a higher one.
+/// `PERMISSION_DENIED` if the user has neither this permission nor a higher permission.
 pub(super) fn check_right(rights: &Rights, right: Right) -> Result<(), Status> {
     if rights.has(right) {
         return Ok(());

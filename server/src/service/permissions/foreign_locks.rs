@@ -1,6 +1,7 @@
-//! What an answer shows of keys that its reader may not know. A lock names its transaction's primary key, and some name
-//! all of them; to get past it, one has to write there. So a lock is shown to those alone who may. For all others this
-//! node finishes the transaction, as a client would, and serves the request again.
+//! Keeps a response from revealing keys that its caller may not access. A lock names its transaction's primary key, and
+//! some locks also name the secondary keys. Resolving a lock requires writing those keys, so a lock is returned only to
+//! a caller that may write all of them. For any other caller, this node resolves the lock as a client would, and runs
+//! the request again.
 
 use std::time::Duration;
 
@@ -10,23 +11,23 @@ use nokv_proto::{coprocessor, errorpb, tinykvpb};
 
 use crate::service::handlers::answer::Answer;
 
-/// How long a request is served again and again before its client has to do that.
+/// How long this node retries a request before it leaves the retries to the client.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// An answer that says where others' keys may stand in it.
+/// A response that declares which of its fields may contain other users' keys.
 pub(in crate::service) trait Revealing: Answer {
-    /// Its errors about keys.
+    /// The key errors in the response.
     fn key_errors(&mut self) -> Vec<&mut KeyError> {
         Vec::new()
     }
 
-    /// Its locks beside those of errors.
+    /// The locks in the response that are not part of a key error.
     fn locks(&mut self) -> Vec<&mut LockInfo> {
         Vec::new()
     }
 }
 
-/// The locks that its reader may not see.
+/// The locks in `answer` that the caller may not see.
 pub(super) fn foreign_locks(answer: &mut impl Revealing, rights: &Rights) -> Vec<LockInfo> {
     let beside: Vec<LockInfo> = answer.locks().into_iter().map(|lock| lock.clone()).collect();
     let in_errors = answer.key_errors().into_iter().filter_map(|error| error.locked.clone());
@@ -38,7 +39,7 @@ fn may_see(lock: &LockInfo, rights: &Rights) -> bool {
     keys.all(|key| rights.covers_key(Action::Write, KeySpace::Txn, key))
 }
 
-/// Removes other keys that errors name for people to read.
+/// Removes diagnostic information from key errors if it may name keys that the caller must not see.
 pub(super) fn hide(answer: &mut impl Revealing, rights: &Rights) {
     let may_read = |key: &[u8]| rights.covers_key(Action::Read, KeySpace::Txn, key);
     for error in answer.key_errors() {
@@ -60,7 +61,7 @@ pub(super) fn hide(answer: &mut impl Revealing, rights: &Rights) {
     }
 }
 
-/// The answer after which every client tries again, once it has waited.
+/// A `server_is_busy` response, which tells the client to retry after `wait`.
 pub(super) fn busy<A: Answer>(reason: &str, wait: Duration) -> A {
     let (reason, message) = (reason.to_owned(), reason.to_owned());
     let backoff_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -100,7 +101,7 @@ revealing! {
         kvrpcpb::ResolveLockResponse, kvrpcpb::TxnHeartBeatResponse;
     errors: kvrpcpb::PrewriteResponse, kvrpcpb::PessimisticLockResponse, kvrpcpb::PessimisticRollbackResponse;
     pairs: kvrpcpb::BatchGetResponse, kvrpcpb::ScanResponse;
-    // The last two are for who operates the cluster, and may see every key.
+    // The last two calls need the permission `operate`, and an operator may see every key.
     nothing: kvrpcpb::DeleteRangeResponse, kvrpcpb::RawDeleteRangeResponse, kvrpcpb::RawGetResponse,
         kvrpcpb::RawPutResponse, kvrpcpb::RawDeleteResponse, kvrpcpb::RawScanResponse, kvrpcpb::RawBatchGetResponse,
         kvrpcpb::RawBatchPutResponse, kvrpcpb::RawBatchDeleteResponse, kvrpcpb::RawBatchScanResponse,

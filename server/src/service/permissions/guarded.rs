@@ -1,5 +1,5 @@
-//! The executor as services hold it: they reach keys only by presenting a [`RequestScope`]. A request's keys are
-//! checked before its handler runs, and keys of other users are removed from the response afterwards.
+//! The wrapper through which services use the executor. A service accesses keys only with a [`RequestScope`]. The keys
+//! of a request are checked before its handler runs, and other users' keys are removed from the response.
 
 use std::any::type_name;
 use std::ops::Range;
@@ -31,10 +31,10 @@ use crate::service::handlers::context::request_info;
 use crate::service::next_leader::with_next_leader;
 use crate::slow_log::summary::Summarize;
 
-/// Why a client is to come back later.
+/// The reasons in the `server_is_busy` errors of this module.
 const IN_THE_WAY: &str = "blocked by a transaction on keys that this user has no permission to write";
 const OVER_LIMIT: &str = "rate limit exceeded: this user's requests or bytes per second on this node";
-/// Backoff that it is asked for while somebody is in the way.
+/// The backoff that is sent to a client which is blocked by another user's lock.
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// An executor that can be used only on behalf of a caller. The store's services hold one instead of the [`Executor`].
@@ -100,9 +100,9 @@ impl<E: Engine> GuardedExecutor<E> {
         Self { executor }
     }
 
-    /// The executor for a handler that keeps to one range of user keys. A long-running handler calls this again for
-    /// each batch, so that a revoked permission takes effect. Rate limits are not applied, and the handler must not
-    /// send locks that name keys outside the range.
+    /// The executor for a handler that accesses only one range of user keys. A long-running handler calls this method
+    /// again for each batch, so that a revoked permission takes effect. Rate limits are not applied, and the handler
+    /// must not return locks that name keys outside the range.
     ///
     /// # Errors
     /// As [`RequestScope::check_range`].
@@ -176,13 +176,13 @@ impl<E: Engine> GuardedExecutor<E> {
     /// The lock waits of this store, which name keys of all users.
     ///
     /// # Errors
-    /// As [`RequestScope::check_right`], without the right `monitor`.
+    /// As [`RequestScope::check_right`], if the caller lacks the permission `monitor`.
     pub(in crate::service) fn lock_waits(&self, scope: &RequestScope) -> Result<Vec<WaitFor>, Status> {
         scope.check_right(LOCK_WAITS, Right::Monitor).map(|()| self.executor.lock_waits())
     }
 }
 
-/// Calls about regions. They neither read nor write a key, so they need no scope.
+/// Calls about the store and its regions. They neither read nor write a key, so they need no scope.
 impl<E: Engine> GuardedExecutor<E> {
     pub(in crate::service) fn held_responses(&self) -> usize {
         self.executor.held_commits().0
@@ -269,7 +269,8 @@ fn call_name(request: &str) -> &str {
     }
 }
 
-/// For who may not write everything: others' locks are finished by this node, and never shown.
+/// Serves a user who may not write all keys. If the response contains a lock that the user may not see, this node tries
+/// to resolve the lock, and then runs the request again.
 async fn limited<Q, A, F>(
     principal: &Principal,
     rights: Arc<Rights>,
@@ -296,7 +297,7 @@ where
     }
 }
 
-/// The response to a request that met a lock which its sender may not change.
+/// The response to a request that is blocked by a lock which the caller may not change.
 pub(in crate::service) fn busy_with_foreign_lock<A: Revealing>() -> A {
     busy(IN_THE_WAY, BACKOFF)
 }

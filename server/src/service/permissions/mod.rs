@@ -1,5 +1,5 @@
-//! Who may call what, and with which keys, once permissions count. `nokv-access` decides about a user and a range of
-//! keys; here stands what each call needs.
+//! Permission checks for calls and their keys, when access control is enabled. `nokv-access` decides whether a user may
+//! access a range of keys. This module defines the permissions that each call needs.
 //!
 //! ```text
 //!   request ─► admit.rs: may it make this call? ─► RequestScope ─► guarded.rs: and use these keys? ─► handler
@@ -7,16 +7,18 @@
 //!                                                                     └ foreign_locks.rs: what a response may show
 //! ```
 //!
-//! * `scope.rs`: the caller of a request, a user or explicitly unrestricted.
-//! * `principal.rs`: a user's credentials and current permissions. `usage.rs`: its limits.
+//! * `scope.rs`: the caller of a request, which is a user or is explicitly unrestricted.
+//! * `principal.rs`: a user's credentials and current permissions. `usage.rs`: a user's limits.
 //! * `foreign_client.rs`: whether the caller is a client of TiKV or TinyKV.
 //! * `looked_at.rs`: which keys were checked, for the audit log.
 //!
-//! Invariants: a call without a row is refused, and a test goes through all that are described; a request or an answer
-//! that does not say what keys it has does not compile. Neither does a handler that reaches keys without a
-//! scope, and a request that has none is refused. Within a batch only the one request is refused.
+//! Invariants:
+//! 1. A call without a row in `call_rights.rs` is rejected. A test checks every call in the protocol descriptors.
+//! 2. A request or response type that does not declare its keys does not compile.
+//! 3. A handler that accesses keys without a scope does not compile, and a request without a scope is rejected.
+//! 4. In a batch, a denial rejects only the request that caused it.
 //!
-//! Deliberately absent: region bounds, which every client needs, are no secret. Do not put any at the start of keys.
+//! Region bounds are deliberately public, because every client needs them. So a key must not begin with a secret.
 
 mod admit;
 mod call_rights;

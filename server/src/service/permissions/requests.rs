@@ -1,5 +1,5 @@
-//! The keys of each request, and what it does with them.
-//! Whatever shows whether a key is there reads it as well.
+//! The keys of each request type, and whether the request reads or writes them.
+//! A request that reveals whether a key exists counts as a read of that key.
 
 use std::ops::Range;
 
@@ -13,21 +13,21 @@ use tonic::Status;
 use super::admit::check_right;
 use super::looked_at::LookedAt;
 
-/// A request that says which permissions it needs.
+/// A request that declares the permissions that it needs.
 pub(in crate::service) trait Guarded {
     /// # Errors
-    /// `PERMISSION_DENIED` if a user with these rights may not ask for it.
+    /// `PERMISSION_DENIED` if `rights` do not allow the request.
     fn check(&self, rights: &LookedAt<'_>) -> Result<(), Status>;
 
     fn context(&self) -> Option<&kvrpcpb::Context>;
 
-    /// The region that it is about; 0 if it says none.
+    /// The id of the request's region; 0 if the request has no context.
     fn region(&self) -> u64 {
         self.context().map_or(0, |context| context.region_id)
     }
 }
 
-/// What is done, to be asked about keys and ranges.
+/// Checks keys and ranges against a user's permissions, for one action in one key space.
 struct May<'a>(&'a LookedAt<'a>, Action, KeySpace);
 
 const READ: (Action, KeySpace) = (Action::Read, KeySpace::Txn);
@@ -46,7 +46,7 @@ impl May<'_> {
         keys.into_iter().try_for_each(|key| self.key(key.as_ref()))
     }
 
-    /// The range as a whole. An empty end is none.
+    /// Checks the whole range. An empty `end` means that the range is unbounded.
     fn range(&self, start: &[u8], end: &[u8]) -> Result<(), Status> {
         let Self(rights, action, space) = *self;
         rights.add(|| format!("{} .. {}", bound(start), bound(end)));
@@ -85,12 +85,12 @@ pub(super) fn check_range(
     May(rights, action, space).range(keys.start, keys.end)
 }
 
-/// A scan downwards names its upper end first.
+/// In a reverse scan, `start` is the upper bound.
 fn check_scan(may: &May<'_>, start: &[u8], end: &[u8], reverse: bool) -> Result<(), Status> {
     if reverse { may.range(end, start) } else { may.range(start, end) }
 }
 
-/// To change a key is to write it. Some changes also show whether it is there.
+/// Every mutation needs write permission. A mutation that reveals whether its key exists also needs read permission.
 fn check_mutations(rights: &LookedAt<'_>, mutations: &[Mutation]) -> Result<(), Status> {
     let (write, read) = (May(rights, WRITE.0, WRITE.1), May(rights, READ.0, READ.1));
     mutations.iter().try_for_each(|mutation| {
@@ -134,7 +134,8 @@ guarded! {
         kvrpcpb::BatchRollbackRequest: |it| &it.keys,
         kvrpcpb::PessimisticRollbackRequest: |it| &it.keys,
         kvrpcpb::CheckSecondaryLocksRequest: |it| &it.keys,
-        // Without keys it is about all locks of a transaction in a region, of which others' stay: see `Authorized`.
+        // A request without keys covers all locks of a transaction in the region. `Authorized` leaves the locks that
+        // the caller may not change.
         kvrpcpb::ResolveLockRequest: |it| &it.keys,
         kvrpcpb::CleanupRequest: |it| [&it.key],
         kvrpcpb::TxnHeartBeatRequest: |it| [&it.primary_lock],
@@ -165,7 +166,7 @@ guarded! {
     tinykvpb::PrewriteRequest: |it, rights| {
         May(rights, WRITE.0, WRITE.1).keys(it.mutations.iter().map(|mutation| &mutation.key).chain([&it.primary_lock]))
     };
-    // It returns values, or whether there are any.
+    // A lock request may return values, or reveal whether they exist.
     kvrpcpb::PessimisticLockRequest: |it, rights| {
         check_mutations(rights, &it.mutations)?;
         let shows = it.return_values || it.check_existence || it.lock_only_if_exists || it.wake_up_mode != 0;
@@ -177,7 +178,7 @@ guarded! {
     kvrpcpb::ScanLockRequest: |_it, rights| check_right(rights, Right::Operate);
     kvrpcpb::GcRequest: |_it, rights| check_right(rights, Right::Operate);
     kvrpcpb::DeleteRangeRequest: |it, rights| May(rights, WRITE.0, WRITE.1).range(&it.start_key, &it.end_key);
-    // The right `operate` is checked on admission.
+    // The permission `operate` is checked at admission.
     kvrpcpb::UnsafeDestroyRangeRequest: |it, rights| May(rights, WRITE.0, WRITE.1).range(&it.start_key, &it.end_key);
     kvrpcpb::RawDeleteRangeRequest: |it, rights| {
         May(rights, WRITE_RAW.0, WRITE_RAW.1).range(&it.start_key, &it.end_key)
@@ -194,7 +195,7 @@ guarded! {
         let may = May(rights, READ_RAW.0, READ_RAW.1);
         it.ranges.iter().try_for_each(|range| may.range(&range.start_key, &range.end_key))
     };
-    // It returns what was there before.
+    // Compare-and-swap returns the previous value.
     kvrpcpb::RawCasRequest: |it, rights| {
         May(rights, READ_RAW.0, READ_RAW.1).key(&it.key)?;
         May(rights, WRITE_RAW.0, WRITE_RAW.1).key(&it.key)

@@ -1,5 +1,5 @@
-//! The scope of a request: its caller, which is a user or explicitly unrestricted. It is an ordinary value, made when
-//! the call is admitted and passed as an argument, so a check gives the same result on every task and thread.
+//! The scope of a request identifies its caller, which is a user or is explicitly unrestricted. A scope is created at
+//! admission and passed as an argument, so a check gives the same result on every task and thread.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use super::principal::{Known, Principal};
 use super::requests::check_range;
 use crate::executor::{Caller, ClientKind, WritableKeys};
 
-/// The refusal of a request that has no scope.
+/// The error message for a request that has no scope.
 pub(in crate::service) const NOT_ADMITTED: &str = "permission denied: the request was not admitted with a caller";
 
-/// On whose behalf a request, or all requests of a stream, are served. Cheap to clone.
+/// The caller of a request, or of all requests on a stream. Cheap to clone.
 ///
-/// It holds the caller's credentials, not a copy of its permissions: each check uses the node's current table of users
-/// and roles, and notices an expired token within a second. A stream keeps its scope and checks again as it goes.
+/// A scope holds the caller's credentials, not a copy of the permissions. Each check uses the node's current table of
+/// users and roles, and detects an expired token within a second. A stream keeps its scope, and repeats the checks.
 ///
 /// There is no default scope:
 ///
@@ -66,7 +66,7 @@ impl RequestScope {
         self.client
     }
 
-    /// The same for a protocol that NoKV's Rust client does not use.
+    /// Marks the client as foreign. For protocols that NoKV's Rust client does not use.
     pub(in crate::service) fn of_foreign_client(self) -> Self {
         Self { client: self.client.max(ClientKind::Foreign), ..self }
     }
@@ -74,7 +74,7 @@ impl RequestScope {
     /// The scope that a request was given when [`GrpcServer`](crate::service::GrpcServer) admitted it.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` if it has none: it was not admitted, or `admit.rs` gives its call no scope.
+    /// `PERMISSION_DENIED` if the request has no scope, because it was not admitted or `admit.rs` gives its call none.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
         Ok(Self { client: client_kind(request), ..scope })
@@ -103,7 +103,7 @@ impl RequestScope {
         }
     }
 
-    /// Checks that the caller has a right over the whole cluster. A denial is audited under the name `call`.
+    /// Checks that the caller has a cluster-wide permission. A denial is audited under the name `call`.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`; `UNAUTHENTICATED` if the caller's credentials have expired; `UNAVAILABLE` until the node
@@ -125,16 +125,16 @@ impl RequestScope {
             .inspect_err(|denial| principal.note_call(known.rights.user(), call, denial.message()))
     }
 
-    /// The user whose limits apply to a hold of the safe point; `None` if the caller may hold it without limits.
+    /// The user whose limits apply to a service safe point; `None` if no limits apply to the caller.
     ///
     /// # Errors
-    /// As [`RequestScope::check_right`], for a user who may neither operate nor read any key.
+    /// As [`RequestScope::check_right`], if the user lacks the permission `operate` and may read no key.
     pub(crate) fn limited_holder(&self) -> Result<Option<String>, Status> {
         let Some((principal, known)) = self.restrictions(|| super::admit::HOLD_SAFE_POINT)? else { return Ok(None) };
         principal.limited_holder(&known.rights)
     }
 
-    /// The name of the caller as it was last checked; empty if it is unrestricted.
+    /// The caller's user name at the last check; empty if the caller is unrestricted.
     pub(in crate::service) fn user_name(&self) -> String {
         match &self.sender {
             Sender::Unrestricted => String::new(),
@@ -170,7 +170,7 @@ impl Caller for RequestScope {
 /// How a service treats a request that has no scope.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScopeSource {
-    /// The service is on a node's port: the request is refused.
+    /// The service is on a node's port: the request is rejected.
     Admission,
     /// The service was constructed directly by the owner of the executor or of placement: the request is unrestricted.
     Owner,

@@ -1,12 +1,15 @@
-//! Which calls of `tikvpb.Tikv` are served, and by what; which are not. One table, so that a call alone and the same
-//! call in a batch cannot differ.
+//! The calls of `tikvpb.Tikv`: the handler of each supported call, and the unsupported calls. Unary calls and batches
+//! are generated from this one table, so a call behaves the same in both forms.
 
-/// Hands the table to a macro: `served` has the batch's name, the method (which is also the counter), its messages and
-/// the function that does it; `batched` are the other commands a batch may hold; `refused` the other
-/// methods.
-/// `split_region`, `read_index` and `check_leader`, which are about regions and not their data, stand beside the table,
-/// as do `unsafe_destroy_range`, `get_store_safe_ts`, `get_lock_wait_info` and `get_health_feedback`, which are about a
-/// store, and three of raw keys that no batch has.
+/// Passes the table to the macro `$then`.
+///
+/// * `served`: the command's name in a batch, the method (which also names the metrics), the messages, and the handler.
+/// * `batched`: the unsupported commands that a batch may contain.
+/// * `refused`: the unsupported methods.
+///
+/// `mod.rs` implements the remaining methods directly. They include the calls about regions (`split_region`,
+/// `read_index`, `check_leader`), the calls about a store (`unsafe_destroy_range`, `get_store_safe_ts`,
+/// `get_lock_wait_info`, `get_health_feedback`), and three raw calls that a batch cannot contain.
 macro_rules! tikv_calls {
     ($then:ident) => {
         $then! {

@@ -1,5 +1,5 @@
-//! One request of a batch, whichever call it is: handed to what serves the call alone, and answered in the batch's
-//! words. A request that is refused is answered under its own id; its neighbours do not notice.
+//! Passes one request of a batch to the handler of the unary call, and wraps the response for the batch.
+//! A rejected request gets an error under its own id, and does not affect the other requests of the batch.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ use crate::service::handlers::txn_read;
 use crate::service::handlers::txn_write;
 use crate::service::permissions::{GuardedExecutor, RequestScope};
 
-/// The longest that an empty request may ask its answer to be held back.
+/// The longest delay that an empty request may specify.
 const EMPTY_DELAY_MAX: Duration = Duration::from_secs(60);
-/// Backoff that a client is asked for if this node cannot serve for the moment.
+/// The backoff that is sent to the client if this node is temporarily unavailable.
 const BACKOFF_MS: u64 = 100;
 
-/// What serves requests, alone or in a batch.
+/// The state that serves unary and batched requests.
 #[derive(Debug)]
 pub(crate) struct Dispatch<E: Engine> {
     pub(crate) executor: GuardedExecutor<E>,
@@ -43,12 +43,12 @@ pub(crate) struct Dispatch<E: Engine> {
     pub(crate) cluster: ClusterCheck,
 }
 
-/// What a request of a batch is answered.
+/// The result of one request of a batch.
 #[derive(Debug)]
 pub(crate) struct Answered {
-    /// In kvproto's words.
+    /// The response in kvproto's format.
     pub(crate) response: Response,
-    /// Why it was not executed, if so.
+    /// The status that the unary call would have returned, if the request failed.
     pub(crate) refusal: Option<Status>,
 }
 
@@ -59,7 +59,7 @@ macro_rules! dispatch {
         refused { $($rest:tt)* }
     ) => {
         impl<E: Engine> Dispatch<E> {
-            /// Does what one request of a batch asks for. Dropping the future gives the answer up, as for a call alone.
+            /// Runs one request of a batch. Dropping the future cancels the request, as for a unary call.
             pub(crate) fn run(
                 self: Arc<Self>,
                 scope: RequestScope,
@@ -73,7 +73,7 @@ macro_rules! dispatch {
                         let served = self.executor.serve_measured(&self.calls.$method, &scope, request, $serve);
                         answered(served.await, Reply::$name)
                     }),)*
-                    // The stream fills it in when it is sent.
+                    // The stream fills in the feedback when it sends the response.
                     Some(Cmd::GetHealthFeedback(_)) => {
                         let cmd = Some(Reply::GetHealthFeedback(Default::default()));
                         Box::pin(ready(Answered { response: Response { cmd }, refusal: None }))
@@ -91,16 +91,16 @@ macro_rules! dispatch {
 
 tikv_calls!(dispatch);
 
-/// Wraps what the call by itself would have answered.
+/// Converts the result of a unary call to a response in a batch.
 fn answered<A: Answer + Refusable>(result: Result<A, Status>, wrap: impl FnOnce(A) -> Reply) -> Answered {
     match result {
         Ok(answer) => Answered { response: Response { cmd: Some(wrap(answer)) }, refusal: None },
         Err(status) => {
             let text = errors::of_status(&status);
             let answer = match status.code() {
-                // Nothing is wrong with the request if it is this node that cannot: another one will.
+                // The request is valid, and another node may serve it, so the client should retry.
                 Code::Unavailable => A::refused(busy(text)),
-                // A key error would say that the transaction is not committed.
+                // A key error would tell the client that the transaction is not committed.
                 Code::Unknown => A::refused(undetermined(text)),
                 _ => A::because(text),
             };
@@ -120,7 +120,7 @@ fn undetermined(message: String) -> Box<errorpb::Error> {
     Box::new(errorpb::Error { message, undetermined_result, ..Default::default() })
 }
 
-/// The refusal of a call, by its name in a batch or by its method.
+/// The error message for an unsupported call. `name` is the command's name in a batch, or the method's name.
 pub(crate) fn not_served(name: &str) -> String {
     let advice = match name {
         "Flush" | "BufferBatchGet" | "kv_flush" | "kv_buffer_batch_get" => {
@@ -137,13 +137,13 @@ fn unserved<A: Refusable>(name: &str, wrap: impl FnOnce(A) -> Reply) -> Answered
     Answered { response: Response { cmd: Some(wrap(A::because(text))) }, refusal }
 }
 
-/// A request without a command, or with one that is unknown here, which decodes to the same.
+/// The response to a request without a command. An unknown command also decodes as no command.
 fn nothing() -> Answered {
     let refusal = Some(Status::unimplemented("a request in the batch has a missing or unknown command"));
     Answered { response: Response { cmd: None }, refusal }
 }
 
-/// Answers itself, after the time that it asks for.
+/// Echoes an empty request after the delay that the request specifies.
 async fn empty(request: BatchCommandsEmptyRequest) -> Answered {
     if request.delay_time > 0 {
         tokio::time::sleep(Duration::from_millis(request.delay_time).min(EMPTY_DELAY_MAX)).await;
@@ -153,7 +153,7 @@ async fn empty(request: BatchCommandsEmptyRequest) -> Answered {
 }
 
 impl Answered {
-    /// Instead of an answer that is larger than an answer may be.
+    /// The error that replaces a response which exceeds the size limit.
     pub(crate) fn too_large(response: &Response, bytes: usize, bytes_max: usize) -> Answered {
         let text =
             format!("the response of {bytes} bytes exceeds the limit of {bytes_max}; request less data at a time");
@@ -168,7 +168,7 @@ macro_rules! because_in_place_of {
         batched { $($unserved:ident),* }
         refused { $($rest:tt)* }
     ) => {
-        /// The refusal in the kind of answer that `reply` is.
+        /// A response of the same type as `reply` that contains only the error `text`.
         fn because_in_place_of(reply: &Reply, text: &str) -> Reply {
             match reply {
                 $(Reply::$name(_) => Reply::$name(Refusable::because(text.to_owned())),)*

@@ -1,10 +1,10 @@
-//! The service `tikvpb.Tikv`: TiKV's calls as far as the cores have them, alone or many on one stream. What each call
-//! does is shared with `tinykvpb.TinyKv`; see `tikv_calls` for which there are.
+//! The service `tikvpb.Tikv`: the TiKV calls that NoKV supports, as unary calls and on a `BatchCommands` stream. The
+//! handlers are shared with `tinykvpb.TinyKv`. The macro `tikv_calls` lists the calls.
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `calls.rs` | the table of calls: the handler of each, and those that are refused |
-//! | `stream.rs`, `dispatch.rs`, `refusal.rs` | a `BatchCommands` stream; one of its requests; how one is refused |
+//! | `calls.rs` | the table of calls: the handler of each supported call, and the unsupported calls |
+//! | `stream.rs`, `dispatch.rs`, `refusal.rs` | a `BatchCommands` stream; one request in a batch; its rejection |
 //! | `health_feedback.rs` | the store's slow score, on request and on streams |
 //! | `near_store.rs` | the same requests from clients in this process |
 
@@ -67,32 +67,33 @@ use crate::response_memory::{LARGE_RESPONSE_BYTES_MAX, Within, count_body, curre
 use crate::slow_log::summary::Summarize as _;
 use crate::stall_watch::StallWatch;
 
-/// The bounds of every stream.
+/// The limits of every stream.
 const BOUNDS: StreamBounds = StreamBounds {
     frame_requests_max: 16_384,
     under_way_max: 1_024,
     unsent_bytes_max: 4 << 20,
     frame_bytes_max: 1 << 20,
-    // A frame has a few bytes more than its only answer.
+    // A frame is a few bytes larger than the response that it carries.
     answer_bytes_max: LARGE_RESPONSE_BYTES_MAX - 1_024,
     turn_requests_max: 128,
 };
 
-/// Answers TiKV's clients.
+/// Serves TiKV's clients.
 pub struct TikvService<E: Engine> {
     dispatch: Arc<Dispatch<E>>,
     scopes: ScopeSource,
     admin: RegionAdmin<E>,
     health: StoreHealth,
-    /// Judges other nodes that ask for their own sake.
+    /// Checks the identity of other nodes that send their own requests.
     doorkeeper: Option<Arc<dyn Doorkeeper>>,
     /// True once this node is about to stop.
     stopping: watch::Receiver<bool>,
 }
 
 impl<E: Engine> TikvService<E> {
-    /// The service on an executor and the regions of `admin`. Streams end when `stopping` turns true, once what they
-    /// have read is answered. Requests that are passed to it directly are unrestricted.
+    /// Creates the service for `executor` and the regions of `admin`. When `stopping` becomes true, each stream
+    /// responds to the requests that it has read, and then ends. Requests that are passed to the service directly are
+    /// unrestricted.
     pub fn new(
         executor: Executor<E>,
         admin: RegionAdmin<E>,
@@ -110,12 +111,12 @@ impl<E: Engine> TikvService<E> {
         self.health.stall.clone()
     }
 
-    /// The same on a node's port, where a request that was not admitted is refused.
+    /// Makes the service reject requests that the router has not admitted. A service on a node's port needs this.
     pub(crate) fn behind_admission(self) -> Self {
         Self { scopes: ScopeSource::Admission, ..self }
     }
 
-    /// Has `doorkeeper` refuse nodes of other clusters that ask for something, and take this one for another.
+    /// Uses `doorkeeper` to reject requests that come from a node of another cluster, or are meant for another cluster.
     #[must_use]
     pub fn guarded_by(self, doorkeeper: Arc<dyn Doorkeeper>) -> Self {
         let (executor, calls) = (self.dispatch.executor.clone(), self.dispatch.calls.clone());
@@ -128,12 +129,12 @@ impl<E: Engine> TikvService<E> {
         doorkeeper.admit(&hello).map_err(Status::failed_precondition)
     }
 
-    /// Serves one stream on a task of its own: what its requests hold must not depend on whether the client takes its
-    /// answers.
+    /// Serves one stream on its own task, so that its requests finish and release their resources even if the client
+    /// does not read the responses.
     fn serve(&self, scope: RequestScope, incoming: Streaming<BatchCommandsRequest>) -> Answers {
         let dispatch = self.dispatch.clone();
         let start = move |id, request| dispatch.clone().run(scope.clone(), request).map(move |answered| (id, answered));
-        // One frame may wait while another is under way to the client.
+        // One frame may wait while another frame is being sent to the client.
         let (sender, frames) = mpsc::channel(1);
         let work = StreamWork::new(incoming, start, BOUNDS);
         count_body();
@@ -152,14 +153,14 @@ impl<E: Engine> fmt::Debug for TikvService<E> {
 
 type Frame = Result<BatchCommandsResponse, Status>;
 
-/// A successful end which says that every request that was read has been answered.
+/// The OK status that ends a stream and tells the client that every request that was read has a response.
 fn drained() -> Status {
     let mut status = Status::ok("");
     status.metadata_mut().insert(nokv_transport::DRAINED_TRAILER, 1.into());
     status
 }
 
-/// Does a stream's work until there is no more, or nobody to take it.
+/// Runs a stream until all its requests are served, or the receiver of `frames` is dropped.
 async fn drive<I, S, F>(
     mut work: StreamWork<I, S, F>,
     held: impl Fn() -> usize,
@@ -170,7 +171,7 @@ async fn drive<I, S, F>(
     S: FnMut(u64, Option<Cmd>) -> F,
     F: Future<Output = (u64, Answered)> + Unpin,
 {
-    // An error means that the node is gone, which is a reason to stop as well.
+    // An error from `stop` means that the node is gone, which also stops the stream.
     let ended = current().and_then(|connection| Some(connection.peer()?.ended()));
     let mut stopped = pin!(async move {
         let ended = async { ended?.await };
@@ -204,7 +205,7 @@ async fn drive<I, S, F>(
             return Poll::Ready(());
         }
         if work.can_begin() {
-            // Answers that left, or that are held, have made room.
+            // Responses that were sent, or are held for the standby, have freed capacity.
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -212,8 +213,8 @@ async fn drive<I, S, F>(
     .await;
 }
 
-/// The answers of one stream. Dropping it ends the stream's task, and with it every answer that nobody will read;
-/// what was proposed goes on.
+/// The responses of one stream. Dropping this value aborts the stream's task and cancels its requests. Writes that are
+/// already proposed continue.
 #[derive(Debug)]
 pub struct Answers {
     frames: mpsc::Receiver<Frame>,
@@ -245,7 +246,8 @@ fn unserved<T>(call: &str) -> Replied<T> {
     Err(Status::unimplemented(not_served(call)))
 }
 
-/// What is wrong with a request, in its answer: client-go takes a status for a store that is down.
+/// Moves an `InvalidArgument` or `PermissionDenied` status into the response, because client-go treats a gRPC error as
+/// a store that is down.
 fn in_words<A: Refusable>(result: Result<A, Status>) -> Replied<A> {
     match result {
         Err(status) if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) => {

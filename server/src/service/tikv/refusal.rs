@@ -1,15 +1,17 @@
-//! The answer to a request of a batch when it is refused. Alone it would get a gRPC status; in a batch its answer has
-//! to say it in the fields that TiKV's clients look at: a key error that ends the transaction, or a text. Of some
-//! answers they look at none: what they do not find there is "nothing there", or "rolled back". Those get a region
-//! error, the one kind that client-go and client-rust hand to their caller at once, with its text.
+//! The response to a rejected request in a batch. A unary call would get a gRPC status. In a batch, the error must be
+//! in a field that TiKV's clients check: a key error that aborts the transaction, or an error string.
+//!
+//! In some responses the clients check neither field, and would take the empty response for "not found" or "rolled
+//! back". These responses get the region error `raft_entry_too_large`, the only region error that client-go and
+//! client-rust return to their caller immediately, with its message.
 
 use nokv_proto::{coprocessor, errorpb, kvrpcpb};
 
 use crate::service::handlers::key_error;
 
-/// An answer that can say why it is none.
+/// A response that can report a rejection.
 pub(crate) trait Refusable: Default {
-    /// The answer that says nothing but this.
+    /// A response that contains only the error `text`.
     fn because(text: String) -> Self;
 }
 
@@ -30,7 +32,7 @@ macro_rules! refusable {
         Self { error, pairs, ..Default::default() }
     }};
     (region, $text:ident) => { Self { region_error: Some(final_error($text)), ..Default::default() } };
-    // This one has no place for it: what remains is the refusal beside it.
+    // This response has no error field, so only the frame's `refusals` report the error.
     (nothing, $text:ident) => {{ drop($text); Self::default() }};
 }
 

@@ -1,14 +1,14 @@
-//! The work of one stream of batches: requests come in frames, run side by side, and their answers leave in frames as
+//! Serves one `BatchCommands` stream. Requests arrive in frames and run concurrently. Responses are sent in frames as
 //! they become ready, in any order.
 //!
 //! ```text
-//!   frame in ──► waiting ──► begin: polled once, in place ──ready──► answers ──► frame out
+//!   frame in ──► waiting ──► begin: polled once, in place ──ready──► responses ──► frame out
 //!                   ▲                     │ not ready                   ▲
-//!                   └ bounds              └──────► under way ───────────┘
+//!                   └ limits              └──────► in flight ───────────┘
 //! ```
 //!
-//! A read under a lease is ready at once: it costs neither a task nor a wake-up. Nothing here waits in order to fill a
-//! frame. A stream that has reached a bound reads no further frame, and so holds its client back.
+//! A lease read completes on its first poll, so it needs neither a task nor a wake-up. The stream never waits to fill a
+//! frame. A stream that has reached a limit reads no further frames, which applies backpressure to its client.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -25,29 +25,30 @@ use tonic::Status;
 use super::dispatch::Answered;
 use crate::response_memory::UnsentBytes;
 
-/// Bounds of one stream.
+/// The limits of one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamBounds {
-    /// Requests in one frame; a stream with a larger one ends.
+    /// The maximum number of requests in one frame. A larger frame ends the stream.
     pub(crate) frame_requests_max: usize,
-    /// Requests begun and not answered.
+    /// The maximum number of requests in flight.
     pub(crate) under_way_max: usize,
-    /// Encoded bytes of answers that have not left; beyond it no request is begun.
+    /// No request starts while the unsent responses have this many encoded bytes.
     pub(crate) unsent_bytes_max: usize,
-    /// Encoded bytes of answers in one frame; a larger answer has a frame to itself.
+    /// The maximum encoded size of the responses in one frame. A larger response gets its own frame.
     pub(crate) frame_bytes_max: usize,
-    /// Encoded bytes of one answer; a larger one is refused.
+    /// The maximum encoded size of one response. A larger response is replaced by an error.
     pub(crate) answer_bytes_max: usize,
-    /// Requests begun before other tasks of the thread have their turn.
+    /// The number of requests that the stream starts before it yields to the other tasks of its thread.
     pub(crate) turn_requests_max: usize,
 }
 
-/// Answers of one stream that have not left.
+/// The responses of one stream that have not been sent.
 #[derive(Debug, Default)]
 struct Unsent {
     frames: VecDeque<Frame>,
     bytes: usize,
-    /// Small answers, as the node counts them: a client may have very many streams. Large ones count by themselves.
+    /// Charges small responses to the node's response memory, because a client may open very many streams. Large
+    /// responses are charged individually.
     small: UnsentBytes,
 }
 
@@ -55,18 +56,19 @@ struct Unsent {
 struct Frame {
     response: BatchCommandsResponse,
     bytes: usize,
-    /// Of small answers.
+    /// The part of `bytes` that belongs to small responses.
     small_bytes: usize,
 }
 
-/// One stream's work. `I` yields its frames, `S` starts a request, whose future `F` resolves to its id and answer.
+/// The state of one stream. `I` yields its frames. `S` starts a request, and returns a future `F` that resolves to the
+/// request's id and response.
 pub(crate) struct StreamWork<I, S, F: Future<Output = (u64, Answered)>> {
     incoming: Option<I>,
     start: S,
     bounds: StreamBounds,
     waiting: std::vec::IntoIter<(u64, Option<Cmd>)>,
     under_way: FuturesUnordered<F>,
-    /// Requests that may be under way beyond the bound.
+    /// The number of requests that may be in flight beyond the limit.
     held: usize,
     unsent: Unsent,
     failed: Option<Status>,
@@ -91,23 +93,23 @@ where
         }
     }
 
-    /// No further frame is read; what was read is answered.
+    /// Stops reading frames. Requests that were already read still get responses.
     pub(crate) fn stop_reading(&mut self) {
         self.incoming = None;
     }
 
-    /// So many responses of the store wait for a standby. They have their own bound, and must not keep out reads, or
-    /// the commits that they are waiting for.
+    /// Sets the number of this store's responses that wait for a standby. These responses have their own limit. They
+    /// must not block reads, or the commits that they wait for.
     pub(crate) fn set_held(&mut self, held: usize) {
         self.held = held;
     }
 
-    /// Whether a frame can leave.
+    /// True if a frame is ready to be sent.
     pub(crate) fn has_frame(&self) -> bool {
         !self.unsent.frames.is_empty() || self.failed.is_some()
     }
 
-    /// The oldest answers, as many as one frame takes; behind the last, why the stream ends early, if it does.
+    /// Takes the oldest frame of responses. After the last frame, returns the error that has ended the stream, if any.
     pub(crate) fn take_frame(&mut self) -> Option<Result<BatchCommandsResponse, Status>> {
         let Some(frame) = self.unsent.frames.pop_front() else {
             return self.failed.take().map(Err);
@@ -117,19 +119,19 @@ where
         Some(Ok(frame.response))
     }
 
-    /// Whether a request that was read waits only for its turn.
+    /// True if a request is waiting, and the limits allow it to start.
     pub(crate) fn can_begin(&self) -> bool {
         self.has_room() && !self.waiting.as_slice().is_empty()
     }
 
-    /// Whether everything has been read, answered and taken.
+    /// True if no more requests will arrive, and all responses have been taken.
     pub(crate) fn is_over(&self) -> bool {
         self.incoming.is_none() && self.waiting.as_slice().is_empty() && self.under_way.is_empty() && !self.has_frame()
     }
 
-    /// Does all that can be done now. The task is woken when there is more.
+    /// Makes progress without blocking. The task is woken when more progress is possible.
     pub(crate) fn advance(&mut self, cx: &mut Context<'_>) {
-        // Writes that arrive together share a log entry, and reads an iterator.
+        // Writes that arrive together share a log entry, and reads that arrive together share an iterator.
         nokv_raftstore::in_burst(|| nokv_engine::reading_together(|| self.take_turn(cx)));
     }
 
@@ -143,7 +145,7 @@ where
                 self.begin(id, request, cx);
                 turn = turn.saturating_sub(1);
                 if turn == 0 {
-                    // The rest has to wait for others of this thread; answers so far do not have to wait for the rest.
+                    // Yield to the other tasks of this thread. The responses that are ready can be sent meanwhile.
                     cx.waker().wake_by_ref();
                     return self.collect(cx);
                 }
@@ -159,7 +161,7 @@ where
         self.under_way.len() < self.bounds.under_way_max + self.held && self.unsent.bytes < self.bounds.unsent_bytes_max
     }
 
-    /// Takes the next frame in; false if there is none now.
+    /// Reads the next frame. Returns false if no frame is available now.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(incoming) = &mut self.incoming else { return false };
         match incoming.poll_next_unpin(cx) {
@@ -182,7 +184,7 @@ where
     fn accept(&mut self, frame: BatchCommandsRequest) {
         let (requests, ids) = (frame.requests, frame.request_ids);
         if requests.len() != ids.len() {
-            // Which answer would be whose cannot be known.
+            // The responses could not be matched to the requests.
             let text = format!("a frame has {} requests but {} request_ids", requests.len(), ids.len());
             return self.fail(Status::invalid_argument(text));
         }
@@ -195,14 +197,14 @@ where
         self.waiting = ids.into_iter().zip(requests).collect::<Vec<_>>().into_iter();
     }
 
-    /// Ends the stream: nobody is answered any more but those who are already.
+    /// Ends the stream. Responses that are ready are still sent, and requests in flight are cancelled.
     fn fail(&mut self, status: Status) {
         self.incoming = None;
         self.under_way.clear();
         self.failed = Some(status);
     }
 
-    /// Begins a request; many are done by that.
+    /// Starts a request and polls it once, which is enough to complete many requests.
     fn begin(&mut self, id: u64, request: Option<Cmd>, cx: &mut Context<'_>) {
         if request.as_ref().is_some_and(reads_many) {
             nokv_raftstore::interrupt_burst();
@@ -214,7 +216,7 @@ where
         }
     }
 
-    /// Takes the answers of requests under way that have become ready, and has the others wake the task.
+    /// Collects the responses that have become ready. The remaining requests will wake the task.
     fn collect(&mut self, cx: &mut Context<'_>) {
         while let Poll::Ready(Some((id, answered))) = self.under_way.poll_next_unpin(cx) {
             self.unsent.push(id, answered, &self.bounds);
@@ -232,7 +234,7 @@ impl<I, S, F: Future<Output = (u64, Answered)>> fmt::Debug for StreamWork<I, S, 
     }
 }
 
-/// True for requests that take too long for earlier writes to wait.
+/// True for a read that may take long. Earlier writes must not wait for such a read before they wake the Raft loop.
 fn reads_many(request: &Cmd) -> bool {
     matches!(
         request,
@@ -258,7 +260,7 @@ impl Unsent {
             code: i32::from(status.code()).unsigned_abs(),
             message: status.message().to_owned(),
         });
-        // About what the id and the lengths around the answer take.
+        // Add the approximate size of the request id and the length prefixes.
         bytes += 16 + refusal.as_ref().map_or(0, |refusal| refusal.encoded_len() + 8);
         self.bytes += bytes;
         if self.frames.back().is_none_or(|frame| frame.bytes + bytes > bounds.frame_bytes_max) {

@@ -1,5 +1,5 @@
-//! TinyKV's messages where they differ from kvproto's, turned into those and back. Both services share what follows.
-//! What a client sent is refused in the numbers that it used.
+//! Converts the TinyKV messages that differ from kvproto's, so that both services can share the handlers.
+//! An error about an invalid request cites TinyKV's enum values, which are the values that the client sent.
 
 use nokv_engine::{Engine, ShownKey, as_key};
 use nokv_percolator::KeyError;
@@ -25,7 +25,7 @@ pub(crate) async fn prewrite<E: Engine>(
     prewrite::prewrite(executor, request).await
 }
 
-/// TinyKV refuses the empty key, which TiKV takes for a raw one.
+/// TinyKV rejects an empty raw key, although TiKV accepts it.
 pub(crate) async fn raw_put<E: Engine>(
     executor: Authorized<'_, E>,
     request: kvrpcpb::RawPutRequest,
@@ -68,8 +68,8 @@ fn mutation((at, mutation): (usize, tinykvpb::Mutation)) -> Result<kvrpcpb::Muta
     Ok(kvrpcpb::Mutation { op: op.into(), key: mutation.key, value: mutation.value, ..Default::default() })
 }
 
-/// TinyKV's clients know no `commit_ts_expired`: to them it is an error to try again after, with a later timestamp.
-/// So is a commit after a rollback: TinySQL starts the transaction again only if the error is `retryable`.
+/// TinyKV's clients do not know `commit_ts_expired`, so they get a `retryable` error and retry with a later timestamp.
+/// A commit after a rollback is also `retryable`, because TinySQL restarts a transaction only after such an error.
 pub(crate) async fn commit<E: Engine>(
     executor: Authorized<'_, E>,
     request: kvrpcpb::CommitRequest,
@@ -83,7 +83,7 @@ pub(crate) async fn commit<E: Engine>(
     Ok(answer)
 }
 
-/// As [`commit`], for locks that somebody else left.
+/// Reports `commit_ts_expired` as `retryable`, as [`commit`] does.
 pub(crate) async fn resolve_lock<E: Engine>(
     executor: Authorized<'_, E>,
     request: kvrpcpb::ResolveLockRequest,
@@ -105,7 +105,8 @@ fn retryable_if_expired(mut error: Box<kvrpcpb::KeyError>) -> Box<kvrpcpb::KeyEr
     error
 }
 
-/// TinyKv's call knows no reader to push past, and turns "nothing there" into a rollback.
+/// TinyKV's request has no caller timestamp, so it never pushes `min_commit_ts`. If the primary has neither a lock nor
+/// a commit record, the transaction is rolled back.
 pub(crate) async fn check_txn_status<E: Engine>(
     executor: Authorized<'_, E>,
     request: tinykvpb::CheckTxnStatusRequest,
@@ -122,7 +123,7 @@ pub(crate) async fn check_txn_status<E: Engine>(
     };
     let answer = txn_write::check_or_finish_txn(executor, request).await?;
     if let Some(error) = answer.error {
-        // The response has no field for errors. A lock that this call must not end is reported as alive.
+        // The response has no field for errors. A lock that this call must not remove is reported as alive.
         if let Some(lock) =
             error.locked.as_ref().or(error.primary_mismatch.as_ref().and_then(|it| it.lock_info.as_ref()))
         {

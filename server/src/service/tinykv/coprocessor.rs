@@ -1,5 +1,5 @@
 //! TinyKV's `Coprocessor`, which TinySQL calls for every read of a table or an index.
-//! TinySQL takes any gRPC status for a dead store and retries for 40 seconds, so refusals stand in the response.
+//! TinySQL treats any gRPC error as a dead store and retries for 40 seconds, so errors are returned in the response.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub(crate) async fn coprocess<E: Engine>(executor: Authorized<'_, E>, request: R
     })
 }
 
-/// Moves a refusal into the response. Only a node that is going down keeps its status: another one may answer.
+/// Moves an error into the response. Only `Unavailable` stays a gRPC status, because another node may serve a retry.
 pub(crate) fn in_response(refusal: Status) -> Result<tonic::Response<Response>, Status> {
     if refusal.code() == Code::Unavailable {
         return Err(refusal);

@@ -1,5 +1,5 @@
-//! The service `tinykvpb.TinyKv`: each call is counted and handed to the file that serves it.
-//! Nothing is decided in this file, so that a call's rules stand in one place.
+//! The service `tinykvpb.TinyKv`. It counts each request and passes the request to its handler.
+//! This file has no logic for individual calls, so that the rules of each call are in one place.
 //!
 //! | file | what |
 //! | --- | --- |
@@ -38,7 +38,7 @@ use super::permissions::{GuardedExecutor, ScopeSource};
 use super::tonic_service::tonic_service;
 use crate::executor::Executor;
 
-/// Answers TinyKv's clients, and the streams that TinyKV's nodes would send.
+/// Serves TinyKV's clients, and the Raft streams that TinyKV's nodes would open.
 pub struct TinyKvService<E: Engine> {
     executor: GuardedExecutor<E>,
     scopes: ScopeSource,
@@ -48,8 +48,8 @@ pub struct TinyKvService<E: Engine> {
 }
 
 impl<E: Engine> TinyKvService<E> {
-    /// The service on an executor; `raft` takes the streams of other nodes. Requests that are passed to it directly
-    /// are unrestricted.
+    /// Creates the service for `executor`. `raft` accepts the streams of other nodes. Requests that are passed to the
+    /// service directly are unrestricted.
     pub fn new(executor: Executor<E>, raft: RaftTransportService, calls: Arc<Calls>) -> Self {
         Self {
             executor: GuardedExecutor::new(executor),
@@ -60,12 +60,12 @@ impl<E: Engine> TinyKvService<E> {
         }
     }
 
-    /// The same on a node's port, where a request that was not admitted is refused.
+    /// Makes the service reject requests that the router has not admitted. A service on a node's port needs this.
     pub(crate) fn behind_admission(self) -> Self {
         Self { scopes: ScopeSource::Admission, ..self }
     }
 
-    /// The same, refusing requests for other clusters.
+    /// Makes the service reject requests that are meant for another cluster.
     pub(crate) fn of_cluster(self, cluster: Arc<ClusterCheck>) -> Self {
         Self { cluster, ..self }
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use nokv_percolator::Timestamp;
 use nokv_percolator::failpoint::{self, CALL_UNKNOWN_COMMITS_FAILED};
+use nokv_proto::errors::{self, ErrorCode};
 use nokv_proto::kvrpcpb;
 
 use super::key_error;
@@ -16,7 +17,7 @@ use super::mutation::LocatedKey;
 use super::two_phase::{CommitTs, TwoPhase};
 use super::validate::failpoints::VALIDATE_ONCE;
 use crate::client::Client;
-use crate::error::{Error, Result};
+use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::{Budget, Wait};
 use crate::routing::call::Call;
 use crate::routing::region_cache::contains;
@@ -67,6 +68,12 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<PrimaryCommitted> {
         let start_ts = transaction.start_ts;
+        // A store of release 0.4 reports a bound from the cluster's clock, which says nothing about a counter.
+        if matches!(transaction.commit_ts, CommitTs::Given(given) if given < bound && bound.is_counter()) {
+            let text = format!("one of its keys was read at {}; begin again with higher timestamps", bound.0 - 1);
+            let reason = AbortReason::Refused(errors::tag(ErrorCode::Refused, text));
+            return self.abort_unless_committed(transaction, reason, budget).await;
+        }
         let mut commit_ts = self.commit_ts(transaction, bound, budget).await?;
         let mut unvalidated = transaction.reads.as_deref();
         loop {
@@ -103,14 +110,23 @@ impl Client {
             if !budget.may_have_run() {
                 return Err(Error::Aborted { start_ts, reason: key_error::reason(*error) });
             }
-            // An earlier attempt may have committed or may still be in flight. Read the outcome from the primary, and
-            // roll the transaction back if it is undecided.
-            return match self.decide_own(start_ts, &transaction.primary.user, budget).await? {
-                TxnOutcome::Committed(commit_ts) => {
-                    Ok(PrimaryCommitted { commit_ts, keys: BTreeSet::from([transaction.primary.user.clone()]) })
-                }
-                TxnOutcome::RolledBack => Err(Error::Aborted { start_ts, reason: key_error::reason(*error) }),
-            };
+            return self.abort_unless_committed(transaction, key_error::reason(*error), budget).await;
+        }
+    }
+
+    /// Rolls the transaction back at its primary. An earlier attempt or call may have committed, or still be in flight.
+    async fn abort_unless_committed(
+        &self,
+        transaction: &TwoPhase,
+        reason: AbortReason,
+        budget: &mut Budget,
+    ) -> Result<PrimaryCommitted> {
+        let (start_ts, primary) = (transaction.start_ts, &transaction.primary.user);
+        match self.decide_own(start_ts, primary, budget).await? {
+            TxnOutcome::Committed(commit_ts) => {
+                Ok(PrimaryCommitted { commit_ts, keys: BTreeSet::from([primary.clone()]) })
+            }
+            TxnOutcome::RolledBack => Err(Error::Aborted { start_ts, reason }),
         }
     }
 

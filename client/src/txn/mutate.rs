@@ -66,11 +66,23 @@ impl ReadTags {
 }
 
 impl CommitTs {
-    /// The context of the prewrites and of the primary's commit.
+    /// The context of the primary's commit.
     pub(super) fn context(self) -> Option<Context> {
         let CommitTs::AtLeast { read_tag, .. } = self else { return None };
-        Some(Context { request_source: MUTATE_SOURCE.to_owned(), task_id: read_tag, ..Context::default() })
+        Some(mutate_context(read_tag))
     }
+
+    /// The context of the prewrites. With a context, each store returns the lowest safe commit timestamp.
+    pub(super) fn prewrite_context(self) -> Option<Context> {
+        match self {
+            CommitTs::Given(commit_ts) if commit_ts.is_counter() => Some(mutate_context(0)),
+            _ => self.context(),
+        }
+    }
+}
+
+fn mutate_context(read_tag: u64) -> Context {
+    Context { request_source: MUTATE_SOURCE.to_owned(), task_id: read_tag, ..Context::default() }
 }
 
 impl Client {
@@ -80,8 +92,8 @@ impl Client {
     /// `commit_ts` is a lower bound. If a reader, a backup or a change feed may already have read one of the keys at or
     /// above it, the transaction commits at a new timestamp, which [`Client::mutate_with_version`] returns.
     ///
-    /// Small counter values such as 100 and 150 are used exactly as given. The application is responsible for their
-    /// order.
+    /// Small counter values such as 100 and 150 are used exactly as given. If one of the keys was read at or above
+    /// such a `commit_ts`, the transaction is rolled back.
     ///
     /// # Errors
     /// As [`Client::two_phase_commit`].

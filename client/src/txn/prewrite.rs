@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::key_error;
 use super::mutation::LocatedMutation;
 use super::own_timestamp::OwnTimestamp;
-use super::two_phase::{CommitTs, TwoPhase};
+use super::two_phase::TwoPhase;
 use crate::client::Client;
 use crate::error::{AbortReason, Error, Result};
 use crate::routing::budget::Budget;
@@ -30,7 +30,7 @@ pub(crate) struct Prewritten {
     /// True if any prewrite requested one-phase or async commit.
     pub(crate) could_decide: bool,
     /// The lower bound of the commit timestamp: the largest `min_commit_ts` of the locks. Reads below it have ignored
-    /// the locks. For [`CommitTs::AtLeast`], it is the lowest timestamp that all stores report as safe, or zero if a
+    /// the locks. For `mutate`, it is the lowest timestamp that all stores report as safe, or zero if a
     /// store reports none.
     pub(crate) bound: Timestamp,
 }
@@ -166,7 +166,7 @@ impl Client {
         };
         if response.errors.is_empty() {
             let mut responses = responses.lock();
-            if matches!(transaction.commit_ts, CommitTs::AtLeast { .. }) {
+            if transaction.commit_ts.prewrite_context().is_some() {
                 responses.record_safe_bound(&response);
             } else if response.one_pc_commit_ts > 0 {
                 responses.committed = Some(Timestamp(response.one_pc_commit_ts));
@@ -237,7 +237,7 @@ fn prewrite_request(
 ) -> kvrpcpb::PrewriteRequest {
     let primary = &transaction.primary.user;
     let mut request = kvrpcpb::PrewriteRequest {
-        context: transaction.commit_ts.context(),
+        context: transaction.commit_ts.prewrite_context(),
         mutations: items.iter().map(LocatedMutation::to_wire).collect(),
         primary_lock: primary.clone(),
         start_version: transaction.start_ts.0,

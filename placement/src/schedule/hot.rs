@@ -147,7 +147,7 @@ impl Scheduler {
             info.region.peer_on(*store).is_none()
                 && !self.left.contains_key(&(info.id(), *store))
                 && look.space_allows(from, *store)
-                && (!leads || look.takes_leaders(*store))
+                && (!leads || look.takes_leaders(*store) && look.transfer_pays(from, *store))
                 && look.isolation(*store, &others) >= isolation
         });
         if let Some(to) = free {

@@ -180,7 +180,8 @@ impl Heartbeats {
     /// True if a store has missed three heartbeats. A store that reports no slow score is of an earlier release, which
     /// sends a heartbeat only every three seconds.
     pub(super) fn is_silent(&self, store: StoreId, now_ms: u64) -> bool {
-        self.report(store).slow_score != 0 && self.heartbeat_age_ms(store, now_ms) >= SILENT_MS
+        self.heard.get(&store).is_none_or(|(_, report)| report.slow_score != 0)
+            && self.heartbeat_age_ms(store, now_ms) >= SILENT_MS
     }
 
     /// True if it may be given leaders.

@@ -1,6 +1,7 @@
 //! `Mutate` as NoKV's Go client sends it, on a node with two regions: a prewrite for each region, then a commit for
 //! each region. The client stops at the first error, and never rolls back.
 
+use nokv_client::{Mutation, Timestamp};
 use nokv_proto::pb::pd_client::PdClient;
 use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::pb::{self, mutation::Op};
@@ -62,7 +63,7 @@ impl Program {
     }
 
     /// Each write must be in another region. The locks live for an hour.
-    async fn mutate(&self, start_version: u64, writes: &[Write]) -> Result<(), pb::KeyError> {
+    async fn prewrite(&self, start_version: u64, writes: &[Write]) -> Result<(), pb::KeyError> {
         for (name, value) in writes {
             let op = if value.is_some() { Op::Put } else { Op::Delete }.into();
             let mutation = pb::Mutation { op, key: key(name), value: key(value.unwrap_or("")), ..Default::default() };
@@ -73,6 +74,11 @@ impl Program {
             let response = self.store().kv_prewrite(request).await.unwrap().into_inner().response.unwrap();
             response.errors.into_iter().next().map_or(Ok(()), Err)?;
         }
+        Ok(())
+    }
+
+    async fn mutate(&self, start_version: u64, writes: &[Write]) -> Result<(), pb::KeyError> {
+        self.prewrite(start_version, writes).await?;
         for (name, _) in writes {
             let request = pb::CommitRequest { keys: vec![key(name)], start_version, commit_version: start_version + 1 };
             let request = pb::KvCommitRequest { context: self.context(name).await, request: Some(request) };
@@ -136,4 +142,34 @@ async fn a_commit_that_garbage_collection_has_removed_is_not_reported_as_a_rollb
     });
     let status = status.await;
     assert!(status.error.as_ref().is_some_and(|error| error.abort.contains("safe point")), "{status:?}");
+}
+
+#[tokio::test]
+async fn a_lock_with_a_counter_is_not_resolved_while_its_transaction_is_undecided() {
+    let dir = TempDir::new().unwrap();
+    let program = Program::start(&dir).await;
+    program.prewrite(100, &[("a", Some("1")), ("z", Some("1"))]).await.unwrap();
+    assert!(program.mutate(102, &[("z", Some("2"))]).await.unwrap_err().locked.is_some());
+    assert_eq!(program.mutate(100, &[("a", Some("1")), ("z", Some("1"))]).await, Ok(()));
+}
+
+#[tokio::test]
+async fn the_rust_client_loses_no_update_of_a_secondary_with_counters() {
+    let dir = TempDir::new().unwrap();
+    let program = Program::start(&dir).await;
+    let client = program.node.client();
+    let increment = async |primary, start| {
+        let mutations = vec![Mutation::put(primary, "1"), Mutation::put("z", "1")];
+        client.mutate(primary, mutations, Timestamp(start), Timestamp(start + 1), 3_000).await
+    };
+    for start in [100, 102] {
+        assert_eq!(client.get_at("z", Timestamp(start)).await.unwrap(), None);
+    }
+    // The client finds the conflict itself, because the primary's store may not have served the read.
+    let rejected = increment("a", 100).await.unwrap_err();
+    assert!(rejected.to_string().contains("was read at 102"), "{rejected}");
+    for _repeated in [false, true] {
+        increment("b", 102).await.unwrap();
+        assert_eq!(client.get_at("z", Timestamp(200)).await.unwrap(), Some(key("1")));
+    }
 }

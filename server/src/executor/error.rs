@@ -71,7 +71,7 @@ pub(crate) enum Rejection {
     /// The write needs a timestamp, and placement does not respond.
     PlacementUnreachable,
     /// Async commit would keep a semi-synchronous standby from confirming the transaction.
-    AsyncCommitUnavailable,
+    AsyncCommitUnavailable { region: RegionId },
     /// The transaction is committed, but the semi-synchronous standby has not confirmed it.
     Unconfirmed(Unconfirmed),
 }
@@ -140,7 +140,7 @@ impl From<Rejection> for ExecuteError {
             Rejection::EndedHistory => busy(&tag(ErrorCode::HistoryEnded, Rejection::OTHER_HISTORY), 100),
             // All clients except NoKV's Go client retry this error. client-rust gives up on `server_is_busy`.
             Rejection::PlacementUnreachable => RegionError::TermMoved,
-            Rejection::AsyncCommitUnavailable => busy(Rejection::NO_ASYNC_COMMIT, 0),
+            Rejection::AsyncCommitUnavailable { region } => return ExecuteError::ClockUnknown { region },
             Rejection::Unconfirmed(unconfirmed) => busy(&unconfirmed.to_string(), 0),
         })
     }

@@ -94,6 +94,11 @@ pub(super) struct Handover {
 }
 
 impl Handover {
+    /// For a command that keeps its latches until it is applied, so that no waiter can join its log entry.
+    pub(super) fn without_next(self) -> Self {
+        Self { next: None, ..self }
+    }
+
     /// Resumes the previous holder of the lock, and waits for the next holder. The command must have been proposed.
     pub(super) async fn wait(self) {
         drop(self.previous);

@@ -94,8 +94,8 @@ impl<E: Engine> Authorized<'_, E> {
                 plan.announced = self.commit_order.announce(context.region_id, &plan.command).await;
             }
             let reply = match self.run(context, &mut plan).await {
-                Err(Rejection::Other(ExecuteError::ClockUnknown { .. })) if is_async && self.awaits_standby() => {
-                    return Err(Rejection::AsyncCommitUnavailable);
+                Err(Rejection::Other(ExecuteError::ClockUnknown { region })) if is_async && self.awaits_standby() => {
+                    return Err(Rejection::AsyncCommitUnavailable { region });
                 }
                 result => result?,
             };
@@ -104,6 +104,7 @@ impl<E: Engine> Authorized<'_, E> {
                     if terms.is_blind
                         && plan.command.commit_by == CommitBy::OnePhase
                         && lock.kind == LockKind::Pessimistic
+                        && lock.start_ts != plan.command.start_ts
                         && Box::pin(self.lock_waits.wait_to_write(plan.command.start_ts, lock, &mut wait)).await => {}
                 _ => return Ok(reply),
             }

@@ -117,6 +117,7 @@ impl<E: Engine> Authorized<'_, E> {
             let place = self.pending_writes.enter(keys, &batch, leadership, &pending).holding(pass);
             // A write that is too large to be read as a pending write keeps its latches until it is applied.
             let (kept, released) = if place.keeps_latches() { (Some(latches), None) } else { (None, Some(latches)) };
+            let handover = if kept.is_some() { handover.without_next() } else { handover };
             let applied = self.propose(&permit, batch, Box::new((held, kept, charge)), Some(Box::new(place)));
             // The latches are released after the proposal, so that a key's proposals are in the order of the decisions.
             drop((released, pending));

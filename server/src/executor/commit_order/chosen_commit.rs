@@ -25,8 +25,8 @@ pub(in crate::executor) enum OracleRequest {
     LeaderTs,
     /// The timestamp of the leadership, and a confirmation that the clock has reached this timestamp.
     Clock(Timestamp),
-    /// Timestamps above the newest records of the command's keys.
-    AboveRecords,
+    /// Also timestamps above this one, which follows the newest records of the command's keys.
+    AboveRecords(Timestamp),
 }
 
 impl CommitOrder {
@@ -70,7 +70,7 @@ impl CommitOrder {
             return None;
         }
         if above > self.max_ts().next() && !self.clock().has_passed(above, Instant::now()) {
-            return Some(OracleRequest::AboveRecords);
+            return Some(OracleRequest::AboveRecords(above));
         }
         command.min_commit_ts = above;
         None
@@ -92,7 +92,11 @@ impl CommitOrder {
             OracleRequest::Clock(ts) => {
                 self.clock().has_reached(ts) || self.await_clock(ts).await.is_ok() && !self.oracle.is_unavailable()
             }
-            OracleRequest::AboveRecords => self.oracle.allocate(BLIND_WRITE_TIMESTAMPS).await.is_some(),
+            OracleRequest::AboveRecords(above) => {
+                let _only_request = self.oracle.blind_writes.lock().await;
+                self.clock().has_passed(above, Instant::now())
+                    || self.oracle.allocate(BLIND_WRITE_TIMESTAMPS).await.is_some()
+            }
         }
     }
 

@@ -252,6 +252,11 @@ impl<E: Engine> Authorized<'_, E> {
         }
     }
 
+    /// True if the primary of a transaction is known to be committed or rolled back.
+    pub(crate) async fn is_decided(&self, start_ts: Timestamp, primary: Bytes) -> bool {
+        self.commit_ts_at(start_ts, primary).await.is_ok_and(|outcome| !matches!(outcome, Err(NotCommitted::Undecided)))
+    }
+
     /// The commit timestamp of a transaction, from its primary.
     pub(in crate::executor) async fn commit_ts_at(
         &self,

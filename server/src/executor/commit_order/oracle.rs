@@ -24,11 +24,14 @@ pub(super) struct Oracle {
     retry_at: Mutex<Option<Instant>>,
     pub(super) clock: ClusterClock,
     pub(super) turns: Turns,
+    /// Held during a request for blind writes. One response serves all blind writes that are waiting.
+    pub(super) blind_writes: tokio::sync::Mutex<()>,
 }
 
 impl Oracle {
     pub(super) fn new(source: Option<Arc<dyn TimestampOracle>>) -> Self {
-        Self { source, retry_at: Mutex::default(), clock: ClusterClock::new(), turns: Turns::default() }
+        let (clock, turns, blind_writes) = (ClusterClock::new(), Turns::default(), tokio::sync::Mutex::default());
+        Self { source, retry_at: Mutex::default(), clock, turns, blind_writes }
     }
 
     /// True if the last request has failed.

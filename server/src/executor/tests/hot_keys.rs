@@ -3,14 +3,15 @@
 
 use std::pin::{Pin, pin};
 
-use futures_util::future::{join_all, poll_immediate};
+use futures_util::future::{BoxFuture, join_all, poll_immediate};
+use nokv_client::{OracleError, TimestampOracle};
 use nokv_engine::{Cf, KeyRange, WriteBatch};
 use nokv_percolator::{KeyError, KeyGuard, PessimisticLock, PrewriteReply};
 use nokv_proto::version::Version;
 use nokv_raftstore::marks::Step;
 use nokv_raftstore::{Pipelined as _, RegionError};
 
-use super::in_memory_locks::{commit, with_oracle};
+use super::in_memory_locks::{Oracle, commit, with_oracle};
 use super::*;
 use crate::executor::PrewriteTerms;
 use crate::executor::pending_writes::{KEYS_MAX, PendingWrites, QUEUE_MAX};
@@ -80,6 +81,30 @@ async fn blind_writes_of_one_key_share_an_entry_and_commit_once_each_in_their_or
 
     let refused = commit(&rig.executor, "k", 40, 0).await;
     assert!(matches!(refused.errors[..], [KeyError::WriteConflict { .. }]), "only blind writes pass: {refused:?}");
+}
+
+/// An oracle whose responses take one poll.
+struct Distant(Arc<Oracle>);
+
+impl TimestampOracle for Distant {
+    fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        Box::pin(async move {
+            let response = self.0.timestamps(count).await;
+            tokio::task::yield_now().await;
+            response
+        })
+    }
+}
+
+#[tokio::test]
+async fn concurrent_blind_writes_of_one_key_share_a_request_to_the_oracle() {
+    let (mut rig, oracle) = with_oracle(ExecutorOptions::default()).await;
+    rig.executor = rig.executor.clone().with_oracle(Arc::new(Distant(oracle.clone())));
+    commit(&rig.executor, "k", 9, 0).await;
+    forget_the_pace_of_the_oracle().await;
+    let replies = join_all((10..30).map(|start_ts| blind(&rig, start_ts))).await;
+    assert!(replies.iter().all(|reply| !reply.commit_ts.is_zero()), "{replies:?}");
+    assert_eq!(oracle.0.load(Ordering::SeqCst) / 512, 1, "batches of timestamps");
 }
 
 #[tokio::test]

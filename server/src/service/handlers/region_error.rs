@@ -26,7 +26,7 @@ pub(crate) fn to_wire(rejection: Rejection, keys: KeySpace) -> Result<Box<errorp
     let error = match rejection {
         // A client would retry after a region error, and would take a key error for a rollback.
         Rejection::Unconfirmed(unconfirmed) => return Err(Status::unknown(unconfirmed.to_string())),
-        Rejection::AsyncCommitUnavailable => return Err(Status::invalid_argument(Rejection::NO_ASYNC_COMMIT)),
+        Rejection::AsyncCommitUnavailable { .. } => return Err(Status::invalid_argument(Rejection::NO_ASYNC_COMMIT)),
         Rejection::EndedHistory => {
             let message = tag(ErrorCode::HistoryEnded, Rejection::OTHER_HISTORY);
             return Ok(Box::new(errorpb::Error { message, ..Default::default() }));

@@ -88,7 +88,7 @@ fn not_committed(reason: NotCommitted, asked: Timestamp, to_wire: fn(KeyError) -
         NotCommitted::Key(error) | NotCommitted::Rejected(CommitRejection::InFuture(error)) => to_wire(error),
         NotCommitted::Rejected(CommitRejection::TooOld) => rejected(
             "is older than its locks, so a reader or a copy could miss it; allocate the commit timestamp after the \
-             prewrite",
+             prewrite, or begin again with higher timestamps",
         ),
         NotCommitted::Rejected(CommitRejection::Counter) => rejected(
             "is not from the cluster, so a change feed, log backup or standby would miss it; use the cluster's \

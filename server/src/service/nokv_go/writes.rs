@@ -1,12 +1,14 @@
 //! The writes of NoKV's Go client. It allocates its commit timestamp before it locks, sends that one to every region,
 //! and neither retries nor rolls back a failed commit. So the stores choose for it: see `later_commit.rs`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nokv_engine::Engine;
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::kvrpcpb::{
-    CommitRequest, CommitResponse, KeyError, PrewriteRequest, PrewriteResponse, ResolveLockRequest, ResolveLockResponse,
+    CommitRequest, CommitResponse, KeyError, LockInfo, PrewriteRequest, PrewriteResponse, ResolveLockRequest,
+    ResolveLockResponse,
 };
 use tokio::time::timeout;
 use tonic::Status;
@@ -57,14 +59,26 @@ async fn prewrite_past_ended_locks<E: Engine>(
     request: PrewriteRequest,
 ) -> Result<PrewriteResponse, Status> {
     let response = prewrite::prewrite(executor, request.clone()).await?;
-    let lock = |error: &KeyError| error.locked.clone().filter(|it| executor.orders_commit(Timestamp(it.lock_version)));
-    let locks: Option<Vec<_>> = response.errors.iter().map(lock).collect();
+    let locks: Option<Vec<_>> = response.errors.iter().map(|error| error.locked.clone()).collect();
     if let Some((client, locks)) = executor.client().zip(locks.filter(|locks| !locks.is_empty()))
+        && may_resolve(executor, &locks).await
         && client.with_deadline(RESOLVE_MAX).finish_locks(locks).await.is_ok()
     {
         return prewrite::prewrite(executor, request).await;
     }
     Ok(response)
+}
+
+/// By the cluster's clock, every lock with a counter has expired. Such a lock is therefore resolved only if its
+/// transaction is already decided.
+async fn may_resolve<E: Engine>(executor: Authorized<'_, E>, locks: &[LockInfo]) -> bool {
+    let owners: BTreeMap<_, _> = locks.iter().map(|it| (Timestamp(it.lock_version), &it.primary_lock)).collect();
+    for (start_ts, primary) in owners {
+        if !executor.orders_commit(start_ts) && !executor.is_decided(start_ts, primary.clone()).await {
+            return false;
+        }
+    }
+    true
 }
 
 pub(super) async fn commit<E: Engine>(

@@ -11,7 +11,8 @@
 //! reader that arrives later sees the lock, which is held until the prewrite is visible in every new view. So no
 //! transaction commits at or below the timestamp of a read that missed its writes.
 //!
-//! A read at [`Timestamp::MAX`] waits for every lock on its keys, including a lock that has no `min_commit_ts` yet.
+//! A read at [`Timestamp::MAX`] (the newest version) does not raise `max_ts`. Such a read instead waits for every lock
+//! on its keys, including a lock that has no `min_commit_ts` yet.
 //!
 //! This state is local to one store. A new leader must first raise `max_ts` to a fresh timestamp from the oracle, which
 //! covers all reads that earlier leaders may have served.
@@ -41,13 +42,15 @@ pub struct InMemoryLocks {
 #[derive(Debug, Default)]
 struct Shared {
     max_ts: AtomicU64,
-    /// The number of in-memory locks. A prewrite increments it before reading `max_ts`, so a reader that sees zero has
-    /// raised `max_ts` in time for that prewrite.
+    /// The number of in-memory locks. A reader that sees zero skips the `locks` mutex. This is safe because a reader
+    /// raises `max_ts` before it loads the count, and a prewrite increments the count before it loads `max_ts`. So a
+    /// prewrite that the reader has missed sees the raised `max_ts`.
     lock_count: AtomicUsize,
     locks: Mutex<Locks>,
 }
 
-/// The locks by encoded key. A key has several locks while its writes are pipelined. No list is empty.
+/// The locks by encoded key. A key can have several locks, because the next write of a key may begin before the
+/// previous write is applied. No list is empty.
 type Locks = BTreeMap<Bytes, Vec<InMemoryLock>>;
 
 #[derive(Debug)]
@@ -64,7 +67,8 @@ struct Owner {
     start_ts: Timestamp,
     ttl_ms: u64,
     txn_size: u64,
-    /// [`Timestamp::MAX`] until the value is chosen. Accessed only under the `Shared::locks` mutex.
+    /// [`Timestamp::MAX`] until [`InMemoryLockGuard::choose`] sets the value, so that until then the locks block only
+    /// reads of the newest version. Accessed only under the `Shared::locks` mutex, so relaxed ordering is enough.
     min_commit_ts: AtomicU64,
 }
 
@@ -73,8 +77,8 @@ struct Owner {
 pub struct Blocked {
     /// The lock to report if the reader cannot wait.
     pub lock: LockInfo,
-    /// Completes when the lock is released, possibly with a cancellation error. A view taken afterwards shows the
-    /// result of the prewrite.
+    /// Completes when the lock is released. The release drops the sender, so a `Canceled` result is normal. A view
+    /// taken afterwards shows the result of the prewrite.
     pub gone: oneshot::Receiver<()>,
 }
 
@@ -156,8 +160,8 @@ impl InMemoryLocks {
         Some((guard.choose(prewrite, max_commit_ts)?, guard))
     }
 
-    /// The first step of [`InMemoryLocks::lock_in_memory`]: inserts the locks. It needs no latches. Until
-    /// [`InMemoryLockGuard::choose`] is called, the locks block only reads at [`Timestamp::MAX`].
+    /// The first step of [`InMemoryLocks::lock_in_memory`]: inserts the locks. The caller need not hold the latches
+    /// yet. Until [`InMemoryLockGuard::choose`] is called, the locks block only reads at [`Timestamp::MAX`].
     #[doc(hidden)]
     pub fn announce(&self, prewrite: &Prewrite) -> InMemoryLockGuard {
         let shared = self.shared.clone();

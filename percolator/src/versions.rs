@@ -74,8 +74,8 @@ fn decode<'r>(versioned: &[u8], record: &'r [u8], versioned_bytes: usize) -> Res
     Ok((Key::split_ts(versioned)?.1, WriteRecord::decode(record)?))
 }
 
-/// Searches the records of `key` at or below `from`. Returns the highest timestamp (0 if there is no record) and the
-/// newest put or deletion.
+/// Searches the records of `key` at or below `from`. Returns the timestamp of the newest record of any kind (0 if there
+/// is no record), and the newest put or deletion.
 fn first_change<V: ReadView>(view: &V, key: &Key, from: Timestamp) -> Result<(u64, Option<Change>)> {
     let (start, end) = bounds(key, from, Timestamp::ZERO);
     let mut newest_ts = 0;
@@ -151,8 +151,9 @@ fn value_of(change: Change, load: impl FnOnce(Timestamp, Timestamp) -> Result<By
     Ok(Some(Found { value, commit_ts }))
 }
 
-/// The timestamp of the newest commit record of `key`, including records of kind `Lock`. This is the conflict check for
-/// a sole writer that chooses its timestamps afterwards. All other writers use [`Prewrite`](crate::Prewrite).
+/// The timestamp of the newest commit record of `key`, including records of kind `Lock`. An embedded store uses this
+/// function to check for write conflicts before it has allocated the timestamps that a [`Prewrite`](crate::Prewrite)
+/// needs.
 ///
 /// # Errors
 /// See [`crate::Error`].

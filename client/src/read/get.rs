@@ -16,7 +16,8 @@ use crate::routing::budget::Budget;
 use crate::txn::key_error;
 use crate::txn::known_outcomes::TxnOutcome;
 
-/// How long a read of the latest version initially tries to resolve a lock before it reads the key again.
+/// The minimum time that a read of the latest version spends on resolving a lock before it reads the key again. See
+/// [`Client::wait_for_lock`].
 const REREAD_AFTER: Duration = Duration::from_millis(500);
 
 /// A value, and when it was committed.
@@ -34,7 +35,8 @@ pub struct Versioned {
 pub(crate) struct Point {
     pub(crate) at: Timestamp,
     pub(crate) with_version: bool,
-    /// If nonzero, a deletion after this timestamp is returned too, as an empty value.
+    /// If nonzero, the store also reports a deletion that was committed after this timestamp, as an empty value with
+    /// the deletion's version. Zero requests an ordinary read, in which a deleted key is not found.
     written_after: Timestamp,
 }
 
@@ -80,7 +82,7 @@ impl Client {
         Ok(self.get_point(key.as_ref(), point).await?.map(|found| found.value))
     }
 
-    /// The newest committed value of `key` with its version, or `None`. As linearizable as [`Client::get`].
+    /// The newest committed value of `key` with its version, or `None`. The read is linearizable, like [`Client::get`].
     ///
     /// # Errors
     /// As [`Client::get`]; [`Error::Refused`] from stores that support only TinyKv, which returns no versions.
@@ -96,8 +98,8 @@ impl Client {
         self.get_point(key.as_ref(), Point::with_version(at)).await
     }
 
-    /// The timestamp of the last put or deletion of `key` after `after` and up to `at`. Stores of release 0.3 report no
-    /// deletion.
+    /// Returns the commit timestamp of the last put or deletion of `key` in the interval (`after`, `at`], if any.
+    /// Stores of release 0.3 report only puts.
     ///
     /// # Errors
     /// As [`Client::get_with_version_at`], for both timestamps.
@@ -166,8 +168,9 @@ impl Client {
             let Some(lock) = error.locked else {
                 return Err(Error::Refused { address: route.address.to_string(), reason: key_error::message(&error) });
             };
-            // A lock that replaced the first lock was written after this read began. The read may ignore it, which
-            // prevents starvation on a hot key.
+            // If a read of the latest version meets a second transaction's lock, that lock was written after the read
+            // began. The read may be ordered before that transaction and ignore the lock. Otherwise a series of writers
+            // could starve the read.
             let is_younger =
                 point.at == Timestamp::MAX && *first_owner.get_or_insert(lock.lock_version) != lock.lock_version;
             let passed = &mut request.context.get_or_insert_default().resolved_locks;
@@ -181,9 +184,9 @@ impl Client {
         }
     }
 
-    /// Resolves or waits for `lock`. Resolution needs the oracle, but a read of the latest version does not. Such a
-    /// read therefore returns periodically to read the key again, in case the lock is gone while the oracle is
-    /// unavailable.
+    /// Resolves or waits for `lock`. Lock resolution needs the timestamp oracle, but a read of the latest version
+    /// should succeed even while the oracle is unavailable. For such a read, this function therefore returns after a
+    /// timeout, so that the caller reads the key again and notices if the lock is gone.
     async fn wait_for_lock(&self, lock: kvrpcpb::LockInfo, point: Point, budget: &mut Budget) -> Result<()> {
         let patience = REREAD_AFTER.max(budget.elapsed());
         if point.at != Timestamp::MAX || patience >= budget.remaining() {
@@ -192,8 +195,9 @@ impl Client {
         Box::pin(tokio::time::timeout(patience, self.resolve(vec![lock], budget))).await.unwrap_or(Ok(None)).map(drop)
     }
 
-    /// Lets `request` bypass `lock` if this client has committed the lock's transaction and is still committing its
-    /// secondary keys. Returns false the second time, because a store without this feature (TinyKV) returns the lock
+    /// Changes `request` so that the store need not wait for `lock`, and returns true on success. This is possible if
+    /// this client has committed the lock's transaction and is still committing its secondary keys. Returns false if
+    /// `request` already names the transaction: the store (TinyKV) has then ignored the hint and returned the lock
     /// again.
     fn read_past(&self, lock: &kvrpcpb::LockInfo, request: &mut kvrpcpb::GetRequest) -> bool {
         let owner = lock.lock_version;
@@ -202,7 +206,8 @@ impl Client {
             return false;
         }
         match self.inner.outcomes.finishing(Timestamp(owner), &lock.primary_lock) {
-            // A store cannot read a commit timestamp from a lock, so a read that needs the version must wait.
+            // The read must see this commit, so the store takes the value from the lock. A lock has no commit
+            // timestamp, however, so a read that needs the version must resolve the lock instead.
             Some(TxnOutcome::Committed(commit_ts)) if commit_ts.0 <= request.version => {
                 if request.need_commit_ts {
                     return false;

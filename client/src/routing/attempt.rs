@@ -23,7 +23,8 @@ use crate::options::ReadFrom;
 use crate::oracle::OracleError;
 use crate::rpc::RpcError;
 
-/// How long routing errors are attributed to a split, a merge or a move before the client suspects a new history.
+/// For this long, the client attributes routing errors to a split, a merge or a move of a region. After that, the
+/// client also checks whether the cluster has lost data. See [`Client::forget_lost_regions`].
 const MISROUTED_MAX: Duration = Duration::from_millis(250);
 
 /// Why a request has no response.
@@ -82,7 +83,8 @@ impl Client {
             Err(NoResponse::Failed(error)) => {
                 if matches!(error, RpcError::Timeout(_)) {
                     if timeout < full_timeout {
-                        // The operation's deadline shortened the timeout, so the store is not marked as failed.
+                        // The operation's deadline cut the request's timeout short. The store may be healthy, so do not
+                        // mark the store as failed.
                         budget.note_may_have_run();
                         return Err(budget.expired());
                     }
@@ -131,8 +133,9 @@ impl Client {
         self.inner.router.region_failed(route, error)
     }
 
-    /// As [`Client::region_failed`], for a write that is not repeatable. Such a write is a single Raft proposal, so
-    /// only `StaleCommand` and `UndeterminedResult` leave its outcome unknown.
+    /// As [`Client::region_failed`], for a write that must not be executed twice, such as a raw write. Such a write is
+    /// a single Raft proposal, so only `StaleCommand` and `UndeterminedResult` leave its outcome unknown. After any
+    /// other region error, the write has had no effect.
     fn write_failed(&self, route: &Route, error: errorpb::Error, tried_for: Duration) -> Verdict {
         let may_have_run = error.stale_command.is_some() || error.undetermined_result.is_some();
         match self.region_failed(route, error, tried_for) {
@@ -141,14 +144,18 @@ impl Client {
         }
     }
 
-    /// Checks whether the cluster has a new history, and clears the region cache if so. A restart from old disks brings
-    /// back older epochs, which the cache would reject. One task does the check for all requests, because a change feed
-    /// has a subscription for each region, and its consumer may stop polling them.
+    /// Clears the region cache if the cluster has begun a new history, as it does after a loss of data. A restart from
+    /// old disks brings back regions with older epochs, which the cache would otherwise reject.
+    ///
+    /// One background task does the check for all requests. A change feed has a subscription for each region, so many
+    /// requests can fail together. The check does not run inside one of them, because the feed's consumer may stop
+    /// polling that request.
     fn forget_lost_regions(&self) {
         let Ok(turn) = self.inner.router.history_lookup.clone().try_lock_owned() else { return };
         let client = self.with_deadline(self.inner.options.request_timeout);
         tokio::spawn(async move {
-            // A timestamp would also carry the history, but an incomplete standby cannot allocate timestamps.
+            // Ask placement for its list of histories. A new timestamp would also carry the current history id, but a
+            // standby cluster that lacks part of its data cannot allocate timestamps.
             if let Ok(lineage) = client.lineage().await {
                 client.inner.router.forget_before(&lineage);
             }
@@ -157,8 +164,9 @@ impl Client {
         });
     }
 
-    /// Determines whether the client or the store is out of date after the store has rejected `history`. Allocating a
-    /// timestamp moves the client's history pin forward, or fails if the pinned history has ended.
+    /// Handles a store's rejection of `history`, the id of the period without data loss that the request was bound to.
+    /// Either the client or the store is out of date. Allocating a timestamp tells which, because the allocation
+    /// updates the client's history id. The allocation fails if the cluster has lost data that the client depends on.
     async fn history_refused(&self, route: &Route, history: u64, budget: &mut Budget) -> Result<Verdict> {
         self.allocate_ts(budget).await?;
         if self.inner.oracle.history() != history {
@@ -256,8 +264,8 @@ impl Client {
         self.allocate_ts_from(bound.min(newest.get()), count, budget).await
     }
 
-    /// Allocates `count` consecutive timestamps at or above `bound`, which a store has chosen, and returns the first.
-    /// Waits if the oracle's clock has not reached `bound` yet.
+    /// Allocates `count` consecutive timestamps at or above `bound`, and returns the first. A store chooses `bound`
+    /// without asking the oracle, so this function may have to wait until the oracle's clock reaches `bound`.
     ///
     /// # Errors
     /// As [`Client::allocate_ts`].

@@ -83,11 +83,13 @@ pub(crate) struct Router {
     health: Mutex<StoreHealth>,
     addresses: Mutex<BTreeMap<u64, Arc<str>>>,
     placement: Option<PlacementLink>,
-    /// The recovery number under which `regions` and `addresses` were filled.
+    /// The cluster's recovery number at the time when `regions` and `addresses` were filled. The number rises with each
+    /// recovery from lost stores, which makes both caches invalid.
     recovery_number: AtomicU64,
-    /// The history for which `regions` was last cleared, and the time at which it was cleared.
+    /// The history id and the time at which [`Router::forget_before`] last cleared `regions`.
     emptied: Mutex<Option<(u64, tokio::time::Instant)>>,
-    /// Held by the task that looks the history up for [`Router::forget_before`].
+    /// Held by the task that asks placement whether the cluster has lost data, so that only one such task runs at a
+    /// time. The task passes the response to [`Router::forget_before`].
     pub(super) history_lookup: Arc<tokio::sync::Mutex<()>>,
     /// The round-robin counter for replica reads.
     turn: AtomicUsize,
@@ -110,8 +112,8 @@ impl Router {
         }
     }
 
-    /// Raises the cluster's GC safe point towards `target`, as far as snapshots and services allow, and returns the new
-    /// safe point. Returns `target` if the cluster stores no safe point.
+    /// Raises the cluster's GC safe point towards `target`, but not above versions that snapshots and services still
+    /// hold. Returns the new safe point, or `target` if the cluster stores no safe point.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if placement does not respond by the deadline.
@@ -280,8 +282,9 @@ impl Router {
 
     /// Updates the routing state after a region error.
     ///
-    /// An error proves that the request has no effect only if the store returns it before proposing, or after rejecting
-    /// the entry at apply time. Any other error may follow a proposal whose outcome is unknown.
+    /// The verdict has `may_have_run: false` only for errors that a store returns before it proposes the request, or
+    /// after it has rejected the Raft entry at apply time. Any other error may follow a proposal whose outcome is
+    /// unknown.
     pub(super) fn region_failed(&self, route: &Route, error: errorpb::Error) -> Verdict {
         self.health.lock().answered(route.peer.store_id);
         let mut regions = self.regions.lock();
@@ -329,8 +332,12 @@ impl Router {
         }
     }
 
-    /// Clears the region cache once for each new history. After a recovery, the cache is cleared up to once a second,
-    /// because placement returns lost regions until the stores have sent their heartbeats.
+    /// Clears the region cache if `lineage` shows a new history. A history is a period without data loss, so the
+    /// regions of a new history may have older epochs than the cached regions.
+    ///
+    /// If the history began with a recovery, further calls clear the cache again, at most once a second. Placement
+    /// still returns the lost regions until the stores have sent their heartbeats, so the cache may be refilled with
+    /// them.
     pub(crate) fn forget_before(&self, lineage: &Lineage) {
         let is_recovered = lineage.last_change().is_some_and(|it| it.cause() == Cause::Recovery);
         let mut emptied = self.emptied.lock();
@@ -341,8 +348,9 @@ impl Router {
         }
     }
 
-    /// Clears the caches if the recovery number is above `since`, and returns the current number. Otherwise stores that
-    /// were declared lost but are still running would continue to serve their old regions to this client.
+    /// Clears the region and address caches if the cluster's recovery number is above `since`, and returns the current
+    /// number. A recovery declares stores lost. Such a store may still be running, and a cached route would let it
+    /// serve stale data to this client.
     fn forget_if_recovered(&self, since: u64) -> u64 {
         let number = self.placement.as_ref().map_or(0, PlacementLink::recovery_number);
         if number > since {
@@ -398,7 +406,8 @@ impl Router {
     }
 }
 
-/// Returns a key just below `bound`. An empty bound stands for the end of the keyspace.
+/// Returns a key that is close below `bound`, though other keys may lie between the two. An empty bound stands for the
+/// end of the keyspace.
 fn shortly_before(bound: &[u8]) -> Vec<u8> {
     const NEARLY: [u8; 16] = [u8::MAX; 16];
     let Some((last, before)) = bound.split_last() else { return NEARLY.to_vec() };

@@ -68,7 +68,9 @@ impl Client {
         budget: &mut Budget,
     ) -> Result<PrimaryCommitted> {
         let start_ts = transaction.start_ts;
-        // A store of release 0.4 reports a bound from the cluster's clock, which says nothing about a counter.
+        // A caller that counts its own timestamps cannot commit below `bound`, because the commit would change the
+        // result of a read. The check applies only if `bound` comes from a counter too. A store of release 0.4 returns
+        // a bound from the cluster's clock, which is above every counter value.
         if matches!(transaction.commit_ts, CommitTs::Given(given) if given < bound && bound.is_counter()) {
             let text = format!("one of its keys was read at {}; begin again with higher timestamps", bound.0 - 1);
             let reason = AbortReason::Refused(errors::tag(ErrorCode::Refused, text));
@@ -99,8 +101,9 @@ impl Client {
             if let Some(expired) = &error.commit_ts_expired
                 && matches!(transaction.commit_ts, CommitTs::Allocated { .. })
             {
-                // A reader has pushed the lock's `min_commit_ts`. The lock still exists, so nothing has committed, and
-                // an earlier attempt that is still in flight will be rejected too.
+                // A reader has raised the lock's `min_commit_ts` above `commit_ts`, so retry with a later timestamp.
+                // The lock still exists, so no earlier attempt has committed, and an attempt that is still in flight
+                // will be rejected too.
                 budget.clear_may_have_run();
                 budget.back_off(Wait::Moved, Duration::ZERO).await?;
                 commit_ts = self.commit_ts(transaction, bound.max(Timestamp(expired.min_commit_ts)), budget).await?;
@@ -114,7 +117,8 @@ impl Client {
         }
     }
 
-    /// Rolls the transaction back at its primary. An earlier attempt or call may have committed, or still be in flight.
+    /// Rolls the transaction back at its primary key, unless an earlier attempt or call has committed the transaction.
+    /// In that case, returns that commit. The rollback also makes any commit request that is still in flight fail.
     async fn abort_unless_committed(
         &self,
         transaction: &TwoPhase,

@@ -29,9 +29,12 @@ pub(crate) struct Prewritten {
     pub(crate) decided: Option<Timestamp>,
     /// True if any prewrite requested one-phase or async commit.
     pub(crate) could_decide: bool,
-    /// The lower bound of the commit timestamp: the largest `min_commit_ts` of the locks. Reads below it have ignored
-    /// the locks. For `mutate`, it is the lowest timestamp that all stores report as safe, or zero if a
-    /// store reports none.
+    /// The lowest timestamp at which the transaction may commit. A commit below this bound could change the result of a
+    /// read that a store has already served. The bound is the largest value that any store returned: the
+    /// `min_commit_ts` of its locks or, for [`Client::mutate`], its lowest safe commit timestamp.
+    ///
+    /// Zero means that no bound is known. For `mutate`, one store that returns no value makes the bound unknown,
+    /// because the values of the other stores do not cover that store's reads.
     pub(crate) bound: Timestamp,
 }
 
@@ -44,9 +47,10 @@ struct Responses {
     committed: Option<Timestamp>,
     /// The largest lower bound of the commit timestamp that a store has returned.
     bound: Timestamp,
-    /// True if some region wrote ordinary locks, so that the transaction needs a second phase.
+    /// True if some region wrote locks without async commit, so that the transaction needs a second phase.
     two_phases: bool,
-    /// True if a store did not report the lowest safe commit timestamp for a `mutate`.
+    /// True if a store did not return its lowest safe commit timestamp to [`Client::mutate`]. `bound` then does not
+    /// cover the reads that this store has served.
     is_bound_unknown: bool,
     /// True if any prewrite requested one-phase or async commit.
     could_decide: bool,
@@ -59,7 +63,9 @@ impl Responses {
         self.committed.or((!self.two_phases).then_some(self.bound))
     }
 
-    /// Records a successful response to a prewrite of `mutate`. See [`super::mutate::MUTATE_SOURCE`].
+    /// Records a successful response to a prewrite of [`Client::mutate`], which always commits in two phases. Such a
+    /// response reuses two fields: `one_pc_commit_ts` is the store's lowest safe commit timestamp, and `min_commit_ts`
+    /// is the timestamp of an earlier commit. See [`super::mutate::MUTATE_SOURCE`].
     fn record_safe_bound(&mut self, response: &kvrpcpb::PrewriteResponse) {
         if response.min_commit_ts > 0 {
             // The application is repeating a call that has already committed.
@@ -82,8 +88,8 @@ impl Client {
     /// Prewrites all mutations of a transaction. On success, every key is locked or already committed.
     ///
     /// The outcome is [`Error::Aborted`] after a write conflict or a lock wait timeout, and [`Error::Unavailable`] at
-    /// the deadline. The transaction is then not committed, unless `own` requested one-phase or async commit and every
-    /// key may have been locked.
+    /// the deadline. After an error, the transaction has not committed, with one exception: if `own` requested
+    /// one-phase or async commit, prewrites whose responses were lost may have committed the transaction.
     pub(crate) async fn prewrite(
         &self,
         transaction: &TwoPhase,
@@ -99,9 +105,9 @@ impl Client {
         Prewritten { outcome, keys, decided, could_decide, bound }
     }
 
-    /// Sends the prewrites. If the call may be a repetition, the primary's batch must succeed before the others are
-    /// sent: an earlier call may have committed other values with this start timestamp, and new locks would then commit
-    /// too.
+    /// Sends the prewrites, normally all at once. If the application may be repeating a commit, the batch with the
+    /// primary key must succeed first. The earlier call may have committed other values with the same start timestamp.
+    /// New secondary locks would then point to a committed primary key, and lock resolution would commit them too.
     async fn prewrite_in_stages(
         &self,
         transaction: &TwoPhase,
@@ -146,8 +152,9 @@ impl Client {
         if is_constrained
             && matches!(&response, Err(Error::Refused { reason, .. }) if released::lacks_lock_constraints(reason))
         {
-            // The store does not support `for_update_ts` constraints. Without them, a lock is safe only if it was not
-            // granted despite a write conflict, so stop requesting such locks.
+            // The store is too old to verify the `for_update_ts` of each lock, so retry without the constraints. A
+            // pessimistic lock that was granted despite a write conflict is safe only with that verification, so the
+            // client also stops requesting such locks for a while.
             self.inner.newest_locks_pause.begin();
             let mut request = prewrite_request(transaction, own, &items);
             request.for_update_ts_constraints.clear();
@@ -181,10 +188,10 @@ impl Client {
             }
             return Ok(Step::Done);
         }
-        // A rejected prewrite writes nothing, so the keys are unlocked unless an earlier attempt may have run. Some
-        // rejections are temporary, however: a delayed copy of the request could still succeed and commit the
-        // transaction. This applies to any rejection of a blind write, and in one-phase or async commit to another
-        // transaction's lock or a lost pessimistic lock.
+        // A rejected prewrite writes nothing. The keys still need a rollback if an earlier attempt may have run, or if
+        // the rejection is temporary, because a delayed copy of the request could then commit the transaction. Any
+        // rejection of a blind write (one without reads) may be temporary. In one-phase or async commit, so may a
+        // rejection for another transaction's lock or for a lost pessimistic lock.
         let is_transient = |error: &kvrpcpb::KeyError| error.locked.is_some() || key_error::is_lock_lost(error);
         let is_temporary = is_blind || (one_phase || asynchronous) && response.errors.iter().any(is_transient);
         if !budget.may_have_run() && !is_temporary {

@@ -42,11 +42,13 @@ pub(crate) struct ReadSet {
     /// The hash key is random, so that a writer cannot choose values with equal digests.
     hasher: RandomState,
     pub(crate) keys: BTreeMap<Bytes, KeyRead>,
-    /// Indexed by start, end and digest, because a range may be read with and without values, or at two timestamps.
+    /// The ranges that were read, by start key, end key and digest. The digest is part of the map's key because one
+    /// range can have several results: with and without values, or at two timestamps.
     pub(crate) ranges: BTreeMap<(Bytes, Bytes, u64), RangeRead>,
     /// Keys that must not be put or deleted after the given timestamps, even if the value stays the same.
     pub(crate) unwritten: BTreeMap<Bytes, Timestamp>,
-    /// The expiry time in milliseconds and the key of the entry that expires first among those read from spaces.
+    /// Of the entries with a time to live that were read, the one that expires first: its expiry time in milliseconds,
+    /// and its key. Validation fails if that entry has expired by the commit timestamp.
     pub(crate) first_expiry: Option<(u64, Bytes)>,
     /// Size of the keys and bounds.
     bytes: usize,
@@ -104,7 +106,7 @@ impl ReadSet {
             bytes += pair.0.len() + pair.1.len();
         }
         let digest = hasher.finish();
-        // The bounds are copied, because they may refer to the buffer of a whole response.
+        // Copy the bounds. A clone of a `Bytes` could keep the buffer of a whole response in memory.
         let id = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end), digest);
         if !self.ranges.contains_key(&id) && self.reserve(range.start.len() + range.end.len()) {
             self.ranges.insert(id, RangeRead { digest, rows, keys_only, bytes });
@@ -166,8 +168,9 @@ impl Transaction {
         if let Some(overflow) = reads.overflow {
             return Err(overflow.into());
         }
-        // Written keys of an optimistic transaction need no validation: the prewrite checks that they are unchanged and
-        // locks them. A pessimistic lock, in contrast, can be acquired on a key that has changed since the snapshot.
+        // The written keys of an optimistic transaction need no validation, because the prewrite checks that they are
+        // unchanged and locks them. A pessimistic transaction must validate its written keys too, because a pessimistic
+        // lock can be acquired on a key that has changed since the snapshot.
         if self.held.is_none() {
             reads.keys.retain(|key, _| !self.writes.contains_key(key));
             reads.unwritten.retain(|key, _| !self.writes.contains_key(key));

@@ -1,9 +1,11 @@
 //! Resolution of other transactions' locks. The primary key holds a transaction's status. While the transaction may
-//! still commit, the client waits. Once it has committed or rolled back, the client commits or rolls back the lock. The
-//! status check itself rolls back a transaction whose primary lock has expired.
+//! still commit, the client waits. Once the transaction has committed or rolled back, the client commits or rolls back
+//! the lock. The status check itself rolls back a transaction whose primary lock has expired.
 //!
-//! A pessimistic lock may refer to a former primary key, whose status does not apply to the transaction's other locks.
-//! A pessimistic lock is therefore only released, and never passed to [`Client::finish`].
+//! A pessimistic transaction chooses a new primary key if its first lock request fails. A pessimistic lock may thus
+//! name a former primary key, whose status says nothing about the transaction's other locks. The client therefore
+//! releases only the pessimistic locks that it has met, and never passes them to [`Client::finish`], which may resolve
+//! all of the transaction's locks in a region.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,12 +37,13 @@ enum TxnStatus {
     /// The transaction began before the GC safe point, and its records may be gone. Only a transaction that checks its
     /// own status gets this result.
     Forgotten,
-    /// The transaction may still be active, but these pessimistic locks can be released: their primary lock has expired
-    /// or is missing, or the transaction now has a different primary key.
+    /// The pessimistic locks that were met can be released, even if their transaction is still active. The primary lock
+    /// that they name has expired or is missing, or the transaction now has a different primary key.
     Lapsed,
     /// The transaction may still commit. The value is the remaining time to live of its primary lock.
     Alive(Duration),
-    /// The status has not been checked yet. See [`crate::Options::secondary_grace`].
+    /// The status was not checked, because the locks are secondary locks that were first seen only a moment ago. Their
+    /// primary lock may not be written yet. See [`crate::Options::secondary_grace`].
     Fresh,
 }
 
@@ -71,7 +74,8 @@ enum AtPrimary {
     Status(Box<kvrpcpb::CheckTxnStatusResponse>),
     /// The store no longer has a record of the transaction.
     Forgotten,
-    /// The key is a secondary key. Its lock is included if the user has permission to see it.
+    /// The key turned out to be a secondary key. The value is the key's lock, if the user has permission to see the
+    /// lock.
     Mismatch(Option<Box<LockInfo>>),
 }
 
@@ -100,7 +104,7 @@ struct Secondaries {
     two_phases: bool,
 }
 
-/// A lock whose transaction is still active, and the time since this operation first encountered it.
+/// A lock of a transaction that is still active. `since` is the time since this operation first met the transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Alive {
     pub(crate) key: Bytes,
@@ -123,8 +127,8 @@ impl Client {
         self.resolve_all(locks, budget).boxed()
     }
 
-    /// Resolves `locks`, waiting for active transactions until the client's deadline. Intended for a proxy that
-    /// encountered the locks on behalf of another client and retries in any case.
+    /// Resolves `locks`, waiting for active transactions until the client's deadline. This method is for a proxy that
+    /// met the locks while it forwarded another client's request, and that repeats the request afterwards.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline, or [`Error::Locked`] if a transaction is still active then.
@@ -134,14 +138,15 @@ impl Client {
         Ok(())
     }
 
-    /// Pushes the active transactions of `locks` to commit after `version`, and returns their start timestamps. A read
-    /// at `version` may ignore their locks. If no transaction can be pushed, behaves like [`Client::finish_locks`]. For
-    /// NoKV's own programs.
+    /// Raises the `min_commit_ts` of the active transactions that own `locks` above `version`, so that a read at
+    /// `version` may ignore their locks. Returns the start timestamps of those transactions. If no `min_commit_ts` can
+    /// be raised, behaves like [`Client::finish_locks`]. Only NoKV's own programs use this method.
     #[doc(hidden)]
     pub async fn push_or_finish_locks(&self, locks: Vec<LockInfo>, version: Timestamp) -> Result<Vec<u64>> {
         let (mut budget, mut pushed) = (self.budget("resolve locks"), Vec::new());
         let now = self.allocate_ts(&mut budget).await?;
-        // Only a transaction that has set a minimum commit timestamp can be pushed.
+        // Only a nonzero `min_commit_ts` can be raised: zero means that the owner cannot retry its commit at a later
+        // timestamp. In async commit, the locks already determine the commit timestamp.
         let may_be_pushed = |lock: &&LockInfo| lock.min_commit_ts != 0 && !lock.use_async_commit;
         for LockGroup { owner, primary, .. } in LockGroup::all_of(locks.iter().filter(may_be_pushed).cloned().collect())
         {
@@ -199,8 +204,8 @@ impl Client {
         Ok(longest)
     }
 
-    /// Resolves the prewritten `locks` whose outcome is cached or that have expired by `now`. Returns the key and the
-    /// transaction of a lock that remains, or `None` if the caller can retry.
+    /// Resolves the prewritten `locks` that have expired by `now`, or whose transaction has a cached outcome. Returns
+    /// `None` if all locks were resolved. Otherwise returns the key and the start timestamp of one remaining lock.
     pub(crate) async fn resolve_without_waiting(
         &self,
         locks: Vec<LockInfo>,
@@ -228,7 +233,8 @@ impl Client {
         self.release_locks(group.owner, Timestamp(newest), keys).await
     }
 
-    /// Status of the transaction of `group`, from its primary.
+    /// Returns the status of the transaction that owns `group`, from the cache or from the primary key. `since` is the
+    /// time since this operation first met the transaction.
     async fn status(&self, group: &LockGroup, since: Duration, budget: &mut Budget) -> Result<TxnStatus> {
         let LockGroup { owner, ref primary, are_pessimistic, ref locks } = *group;
         if let Some(outcome) = self.inner.outcomes.get(owner, primary) {
@@ -265,7 +271,8 @@ impl Client {
         Ok(Timestamp(outcome.commit_version()))
     }
 
-    /// As [`Client::decide`], for a transaction of this client, which may have no locks left.
+    /// As [`Client::decide`], for a transaction of this client. Such a transaction may have no locks left, so garbage
+    /// collection may already have removed the record of its outcome.
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline; [`Error::Undetermined`] if the transaction's records may have been
@@ -306,8 +313,9 @@ impl Client {
             current_ts: now.0,
             rollback_if_not_exist: true,
             resolving_pessimistic_lock: are_pessimistic,
-            // A prewritten lock always refers to the final primary key, so it needs no check. With the flag set, stores
-            // of earlier releases would not roll back a stale pessimistic lock on that key.
+            // Only a pessimistic lock can name a former primary key, so only then must the store verify the key. The
+            // flag stays off for prewritten locks, because it would keep stores of earlier releases from rolling back a
+            // stale pessimistic lock on the primary key.
             verify_is_primary: are_pessimistic && !failpoint::is_on(TRUST_STALE_PRIMARY),
             ..Default::default()
         };
@@ -318,7 +326,8 @@ impl Client {
                 AtPrimary::Forgotten => return Ok(TxnStatus::Forgotten),
                 AtPrimary::Mismatch(_) if are_pessimistic => return Ok(TxnStatus::Lapsed),
                 AtPrimary::Mismatch(None) => return Ok(TxnStatus::Alive(Duration::MAX)),
-                // The application has used one start timestamp with several primary keys. Follow the chain.
+                // The supposed primary key has a lock that names another primary key, because the application has used
+                // one start timestamp with several primary keys. Ask that other key next.
                 AtPrimary::Mismatch(Some(lock)) if !secondaries.contains(&lock.primary_lock) => {
                     secondaries.push(std::mem::replace(&mut request.primary_key, lock.primary_lock));
                     continue;
@@ -378,9 +387,10 @@ impl Client {
         }
     }
 
-    /// Checks the secondary keys listed in the primary `lock` of an async-commit transaction. If all are locked, the
-    /// transaction is committed at the largest `min_commit_ts`. The check writes a rollback record on any unlocked key.
-    /// Returns `None` if some lock needs a second phase, in which case the primary key alone decides.
+    /// Determines the outcome of an async-commit transaction from the secondary keys that its primary `lock` lists. If
+    /// all keys are locked, the transaction is committed at the largest `min_commit_ts`. If a key is neither locked nor
+    /// committed, the store writes a rollback record there, and the transaction is rolled back. Returns `None` if some
+    /// lock has fallen back to two-phase commit, in which case the primary key alone decides.
     async fn check_secondaries(
         &self,
         owner: Timestamp,

@@ -25,9 +25,11 @@ use crate::read::get::Versioned;
 use crate::refusal::Refusal;
 use crate::space::Space;
 
-/// The maximum age of a transaction at which its commit still uses [`Transaction::floor`].
+/// The maximum age at which a transaction still commits with [`Transaction::floor`], the lower bound of the commit
+/// timestamp that was allocated at its start. An older transaction allocates a new bound.
 const FLOOR_AGE_MAX: Duration = Duration::from_secs(1);
-/// A transaction older than this checks before it commits that the cluster's history (its timeline) has not changed.
+/// A transaction older than this checks before it commits that the cluster has lost no data since the transaction
+/// began. See [`Transaction::check_history`].
 const HISTORY_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A transaction. Under snapshot isolation, the default, it reads what was committed before it began, and its own
@@ -40,11 +42,12 @@ const HISTORY_AGE_MAX: Duration = Duration::from_secs(1);
 pub struct Transaction {
     pub(crate) client: Client,
     start_ts: Timestamp,
-    /// The id of the cluster history in which `start_ts` was allocated, or 0 if it is unknown.
+    /// The id of the history in which `start_ts` was allocated, or 0 if the id is unknown. A history is a period in
+    /// which the cluster has lost no data, like a timeline in PostgreSQL.
     history: u64,
     began: Instant,
-    /// A lower bound of the commit timestamp, allocated together with `start_ts`. It saves the commit a call to the
-    /// oracle.
+    /// A lower bound of the commit timestamp for one-phase and async commit. [`Client::begin_within_request`] allocates
+    /// the bound together with `start_ts`, which saves the commit a call to the timestamp oracle.
     floor: Option<Timestamp>,
     pub(crate) writes: Box<OwnWrites>,
     bytes: usize,
@@ -52,7 +55,8 @@ pub struct Transaction {
     pub(crate) held: Option<HeldLocks>,
     /// The recorded reads of a serializable transaction.
     pub(crate) reads: Option<Box<Mutex<ReadSet>>>,
-    /// The spaces that the transaction writes to. They must still exist when it commits.
+    /// The spaces (named parts of the key space) that the transaction writes to. The commit checks that none of them
+    /// has been dropped.
     pub(crate) spaces: BTreeMap<nokv_spaces::Space, Space>,
 }
 
@@ -68,8 +72,9 @@ impl Client {
         Ok(self.begun_at(start_ts, began))
     }
 
-    /// Begins a transaction that runs entirely within one request of another client. That client observes nothing until
-    /// the response, so the transaction may commit at any timestamp after its start and need not allocate a commit
+    /// Begins a transaction that a server, such as a gateway, runs entirely while it handles one request. The sender of
+    /// the request observes nothing until the response, so any commit timestamp after the start is correctly ordered.
+    /// One call to the timestamp oracle therefore allocates both the start timestamp and the lower bound of the commit
     /// timestamp.
     ///
     /// # Errors
@@ -234,7 +239,8 @@ impl Transaction {
         if !is_in_doubt && self.spaces.values().all(|space| space.is_trusted(&self.client)) {
             return self.commit_with(primary).await;
         }
-        // These checks send requests, so they run in the detached task, which continues if the caller drops the future.
+        // The checks of the spaces and of the history send requests. They run in a separate task, because a commit must
+        // continue if the caller drops the future.
         let (client, start_ts) = (self.client.clone(), self.start_ts);
         let work = async move {
             for space in self.spaces.values() {
@@ -252,9 +258,9 @@ impl Transaction {
         self.client.inner.oracle.history() != self.history && !failpoint::is_on(COMMIT_ACROSS_LOSS)
     }
 
-    /// Aborts the transaction if the cluster has lost data that the transaction may have read. Stores cannot always
-    /// detect this: they see only the start timestamp, which a cluster restarted from old disks may have allocated
-    /// again.
+    /// Aborts the transaction if the cluster has lost data that the transaction may have read. The client must check
+    /// this itself: a store sees only the start timestamp, and a cluster that was restarted from old disks may allocate
+    /// the same timestamp again.
     async fn check_history(&self, primary: &Bytes) -> Result<()> {
         let (start_ts, now) = (self.start_ts, self.client.timestamp().await?);
         let position = Position { history: self.history, timestamp: start_ts.0 };
@@ -264,10 +270,12 @@ impl Transaction {
         Ok(())
     }
 
-    /// Starts the commit. This function must not suspend before the commit has been moved to a separate task.
+    /// Commits with `primary` as the primary key. This function must not suspend before the commit has been moved to a
+    /// separate task, because dropping the future at that point would cancel the commit.
     async fn commit_with(mut self, primary: Bytes) -> Result<Timestamp> {
-        // Pin the commit to the newest space, which has the highest id. A cluster that reverts to an earlier state
-        // loses that space first.
+        // A cluster that loses data may also lose a space and reuse its id. So bind the commit to the history (the
+        // period without data loss) in which the id was last confirmed. The last space has the highest id and is the
+        // newest, so a cluster that reverts to an earlier state loses that space first.
         if let (None, Some(space)) = (&self.client.pin, self.spaces.values().next_back()) {
             self.client = self.client.pinned(&space.pin());
         }
@@ -278,7 +286,8 @@ impl Transaction {
         }
         let budget = self.client.commit_budget(self.bytes + reads.as_deref().map_or(0, ReadSet::validation_bytes));
         let elapsed = self.began.elapsed();
-        // An old lower bound is useless, because stores choose a commit timestamp only within a short range above it.
+        // A store may choose a commit timestamp only within a short range above `floor`. If `floor` is old, recent
+        // reads have passed that range, and the commit would fall back to two phases.
         let floor = self.floor.filter(|_| elapsed < FLOOR_AGE_MAX);
         let begun = Begun { elapsed, floor, reads, ..Begun::at(self.start_ts) };
         self.client.commit_mutations(&primary, mutations, begun, budget).await

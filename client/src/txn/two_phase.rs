@@ -28,14 +28,16 @@ pub(crate) enum CommitTs {
         /// A lower bound of the commit timestamp, if one was allocated when the commit began.
         floor: Option<Timestamp>,
     },
-    /// The caller's timestamp is used if no store has served a read of the keys at or above it. Otherwise the oracle
-    /// allocates a timestamp.
+    /// The timestamp `requested` is used if no store has served a read of the keys at or above `requested`. Otherwise
+    /// the oracle allocates a later timestamp.
     AtLeast {
         requested: Timestamp,
-        /// See [`super::mutate::ReadTags`].
+        /// Tells the stores which of this client's reads of the latest version began before `requested` was allocated.
+        /// Those reads do not force a later timestamp. See [`super::mutate::ReadTags`].
         read_tag: u64,
     },
-    /// The caller's timestamp is used unchanged. The caller takes its timestamps from its own counter.
+    /// The caller's timestamp is used unchanged. This is for callers that take timestamps from their own counter
+    /// instead of the oracle.
     Given(Timestamp),
 }
 
@@ -51,7 +53,8 @@ pub(crate) struct TwoPhase {
     pub(crate) locked: LockedBefore,
     /// Reads that must have the same results at the commit timestamp.
     pub(crate) reads: Option<Arc<ReadSet>>,
-    /// True if nothing was read at `start_ts`, so that later commits of the same keys need not cause a write conflict.
+    /// True for a blind write, which is a transaction that has read nothing. Its values do not depend on the snapshot,
+    /// so a one-phase commit need not treat a commit after `start_ts` as a write conflict.
     pub(crate) is_blind: bool,
     /// True if the caller supplied `start_ts`. An earlier call may then have locked or committed keys with that
     /// timestamp.
@@ -63,10 +66,11 @@ pub(crate) struct TwoPhase {
 pub(crate) struct LockedBefore {
     /// The latest timestamp at which a lock was acquired; zero for an optimistic transaction.
     pub(crate) for_update_ts: Timestamp,
-    /// The keys that were locked before they were written. Other keys are checked for conflicts since the start
-    /// timestamp.
+    /// The keys on which the transaction holds a pessimistic lock. The prewrite checks all other keys for write
+    /// conflicts since the start timestamp.
     pub(crate) keys: BTreeSet<Bytes>,
-    /// See [`super::held_locks::HeldLocks::granted_at`].
+    /// The `for_update_ts` of each lock, which the prewrite asks the store to verify. See
+    /// [`super::held_locks::HeldLocks::granted_at`].
     pub(crate) granted_at: BTreeMap<Bytes, Timestamp>,
 }
 
@@ -146,8 +150,9 @@ impl Client {
         self.run_protocol(transaction, budget).await
     }
 
-    /// Checks the size limits, sorts the mutations, and keeps the last mutation of each key. A lock does not replace a
-    /// put or a delete, because those lock the key too.
+    /// Checks the size limits, sorts the mutations, and keeps the last mutation of each key. A `Write::Lock` does not
+    /// replace a put or a delete, because a put or a delete locks the key too. Returns the primary key, the mutations
+    /// and their size in bytes.
     pub(super) fn prepare(
         &self,
         primary: &[u8],
@@ -181,8 +186,8 @@ impl Client {
     }
 
     /// Runs the commit protocol in a separate task, so that the protocol completes and leaves no locks even if the
-    /// caller is cancelled. Every commit passes through this function, so it also waits for the semi-synchronous
-    /// standby.
+    /// caller is cancelled. With semi-synchronous replication, this function then waits until the standby cluster has
+    /// the commit.
     pub(super) async fn run_protocol(&self, transaction: TwoPhase, budget: Budget) -> Result<Timestamp> {
         let client = self.clone();
         let start_ts = transaction.start_ts;

@@ -2,11 +2,13 @@
 //! transaction repeats all its reads at C, ignoring its own locks. If the results are unchanged, all its reads and
 //! writes take effect at C.
 //!
-//! The result of a read at C cannot change later. A transaction that commits at or below C is visible as a version or
-//! as a lock, and the read raises `max_ts`, so that stores choose later timestamps for one-phase and async commits.
+//! The result of a read at C cannot change later. A transaction that commits at or below C is already visible as a
+//! version or as a lock. The read also raises the store's `max_ts` (its largest read timestamp), so that later
+//! one-phase and async commits get timestamps above C.
 //!
-//! Validation holds locks, so it aborts instead of waiting for another transaction's lock. The retry encounters that
-//! lock in an ordinary read, which holds no prewritten lock and can wait until the lock is released or expires.
+//! A transaction holds its locks during validation, so waiting for another transaction's lock could deadlock. The
+//! transaction aborts instead. Its retry meets the other lock in an ordinary read, before any prewrite, and can safely
+//! wait there.
 
 use std::convert::Infallible;
 use std::hash::{Hash as _, Hasher as _};
@@ -31,9 +33,9 @@ use crate::read::scan::{PageSize, Rows, ScanRange, behind, successor};
 use crate::routing::budget::Budget;
 use crate::routing::spread::{Batch, Located, OnError, Step};
 
-/// Names of the bugs that the simulator plants in validation.
+/// Names of the failpoints with which the simulator injects bugs into the client. Each item describes its bug.
 pub mod failpoints {
-    /// A change feed resumes in any history, and in a space that was created again.
+    /// A change feed resumes even though the cluster has lost data, or its space was dropped and created again.
     pub const FEED_IGNORES_HISTORY: &str = "client: a feed ignores histories";
     /// Of consecutive updates of one subscription, only one is delivered.
     pub const FEED_MERGES_UPDATES: &str = "client: a feed merges updates";
@@ -41,7 +43,7 @@ pub mod failpoints {
     pub const KEEP_WRONG_CONNECTION: &str = "client: keep a connection to the wrong store";
     /// A raw write is sent again after an unknown outcome.
     pub const REPEAT_RAW_WRITES: &str = "client: repeat raw writes";
-    /// Each timeout begins a search for placement's leader, and a new connection.
+    /// After every timeout, the client searches for placement's leader again and opens a new connection.
     pub const FORGET_SLOW_LEADER: &str = "client: forget a slow leader of placement";
     /// Only single keys are validated.
     pub const SKIP_RANGE_VALIDATION: &str = "validation: skip ranges";
@@ -49,9 +51,9 @@ pub mod failpoints {
     pub const VALIDATE_WITHOUT_TIMESTAMP: &str = "validation: read without a timestamp";
     /// A commit timestamp that replaces a rejected timestamp is not validated.
     pub const VALIDATE_ONCE: &str = "validation: only once";
-    /// Cached ids and times outlive the history of the cluster.
+    /// The client keeps cached ids and timestamps after the cluster has lost data.
     pub const KEEP_IDS_ACROSS_HISTORIES: &str = "keep ids across histories";
-    /// A transaction that has read lost data can commit.
+    /// A transaction can commit even though the cluster has lost data that the transaction read.
     pub const COMMIT_ACROSS_LOSS: &str = "histories: commit across a loss";
     /// New ids are taken from the counter even after the cluster has lost data.
     pub const TRUST_ID_COUNTER: &str = "trust the id counter";
@@ -145,7 +147,8 @@ impl Validation<'_> {
         let response = match self.client.attempt(&route, request, &mut budget).await {
             Ok(Some(response)) => response,
             Ok(None) => return Ok(Step::Again(items, budget)),
-            // The batch was sized for the values that were originally read, so the values must have changed.
+            // The batch was sized so that the original values fit in one response. A response that is too large
+            // therefore means that the values have changed.
             Err(Error::InvalidInput(InvalidInput::MessageTooLarge { .. })) => {
                 return Err(self.failure("values that were read have grown".to_owned()));
             }
@@ -214,7 +217,8 @@ impl Validation<'_> {
         }
     }
 
-    /// Reads `range` again page by page, and stops at one row more than the original read returned.
+    /// Reads `range` again page by page, and compares the result with `read`. The scan stops after one row more than
+    /// the original read returned, because that row already proves a change.
     async fn check_range(&self, range: ScanRange, read: RangeRead, mut budget: Budget) -> Result<()> {
         let page_rows = self.client.options().scan_page_rows;
         let mut size = if read.keys_only { PageSize::of_keys(page_rows) } else { PageSize::new(page_rows) };
@@ -233,7 +237,8 @@ impl Validation<'_> {
                     continue;
                 }
             };
-            // A store may ignore the end of the range.
+            // A store may scan past the end of the range. A lock beyond the end is no conflict, and shows that the scan
+            // has covered the whole range.
             let Rows { pairs, mut locks } = Rows::of(response, &route)?;
             let has_ended = !locks.is_empty();
             locks.retain(|lock| !range.ends_at(&lock.key));
@@ -242,7 +247,7 @@ impl Validation<'_> {
                 continue;
             }
             for (key, value) in pairs.iter().take_while(|(key, _)| !range.ends_at(key)) {
-                // A store may return values for a key-only scan.
+                // A store may return values even for a key-only scan. Hash them as empty, as the original read did.
                 (key, if read.keys_only { &[][..] } else { &value[..] }).hash(&mut hasher);
                 rows += 1;
             }
@@ -264,7 +269,7 @@ impl Validation<'_> {
         kvrpcpb::ScanRequest { context, start_key, end_key, limit, key_only, version: self.at.0, ..Default::default() }
     }
 
-    /// Lets a read pass the transaction's own locks.
+    /// Returns a request context that makes a read ignore the transaction's own locks.
     fn context(&self) -> Option<kvrpcpb::Context> {
         Some(kvrpcpb::Context { resolved_locks: vec![self.start_ts.0], ..Default::default() })
     }

@@ -29,11 +29,11 @@ pub struct Log {
     pub(super) directory: PathBuf,
     pub(super) options: FileLogOptions,
     pub(super) state: Mutex<State>,
-    /// Wakes the keeper thread when it may have work.
+    /// Wakes the keeper, the background thread that prepares and recycles files, when there may be work.
     pub(super) work: Condvar,
-    /// Held while a file is recycled. Lock order: before `writing`.
+    /// Held while a file is recycled. A thread that also needs `writing` must lock this mutex first.
     pub(super) freeing: Mutex<()>,
-    /// Held during disk writes. Lock order: before `state`.
+    /// Held during disk writes. A thread that also needs `state` must lock this mutex first.
     writing: Mutex<()>,
     failure: Failure,
     watermark: Watermark,
@@ -119,7 +119,8 @@ impl Log {
                 && state.index.bounds(*group).is_some_and(|(_, last)| last + 1 < first)
                 && !ops.iter().take(place).any(|earlier| earlier.group() == *group)
             {
-                // The new entries would leave a gap after the existing entries, so discard the existing entries.
+                // A group's entries must be contiguous. The new entries would leave a gap after the existing entries,
+                // so discard the existing entries.
                 record::put_compact(&mut payload, *group, first);
             }
             record::put_op(&mut payload, op);
@@ -158,9 +159,9 @@ impl Log {
         Ok(())
     }
 
-    /// Pads the last page before it is written, if another write of the same size would not fit in the rest of the
-    /// page. The next write then does not rewrite this page. The padding is always smaller than the write that it
-    /// follows.
+    /// Fills the rest of the last page with a padding record, so that the next write starts on a new page and does not
+    /// rewrite this page. The page is padded only if its free space is smaller than the current write: a next write of
+    /// similar size would not fit there anyway, and the padding never wastes more than the write's own size.
     fn pad(&self, state: &mut State) -> Result<()> {
         let page_end = state.tail.end().next_multiple_of(PAGE as u64);
         let rest = (page_end - state.tail.end()) as usize;
@@ -242,7 +243,8 @@ impl Log {
         self.sync(end)
     }
 
-    /// Records on disk that the files before number `oldest` are not needed.
+    /// Records on disk that the files numbered below `oldest` are no longer needed, so that a restart does not report
+    /// them as lost.
     pub(super) fn note_oldest(&self, oldest: u32) -> Result<()> {
         self.watermark.raise(|[_, first, ..]| *first = u64::from(oldest).max(*first));
         self.watermark.sync().map_err(|error| self.failed(&error))

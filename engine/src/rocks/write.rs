@@ -14,11 +14,12 @@ use crate::{Cf, Error, Result, WriteBatch, WriteOp};
 
 /// RocksDB's batch begins with a sequence number and a count.
 const ROCKS_HEADER_BYTES: usize = 12;
-/// How long `try_write` waits for the writer mutex. A write takes about a tenth of this time, unless it stalls.
+/// How long `try_write` waits for the writer mutex. A write normally holds the mutex for about a tenth of this time, so
+/// a longer wait suggests that RocksDB has stalled.
 const WRITER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
-/// The error for a write to a column family that this directory's older format lacks. A cluster with such directories
-/// has no such data (see `on-disk.md`).
+/// The error for a write to a column family that the directory lacks, because the directory has an older format. A
+/// cluster writes no such data while it has such directories, so the batch must be corrupt (see `on-disk.md`).
 const NO_SUCH_FAMILY: Error =
     Error::Corrupt { what: "write batch: data that this directory's format does not support" };
 
@@ -46,7 +47,8 @@ impl Shared {
         self.write_locked(&mut writer, batch, false, OnStall::Reject)
     }
 
-    /// Writes all deferred writes to RocksDB.
+    /// Writes all deferred writes to RocksDB. Deferred writes are the locks and apply states that so far exist only in
+    /// the in-memory write-back buffer (see [`super::write_back`]).
     pub(super) fn write_deferred(&self) -> Result<()> {
         self.write_back(&mut self.writer.lock())
     }
@@ -88,15 +90,17 @@ impl Shared {
     pub(super) fn sync_wal(&self) -> Result<()> {
         let sequence = self.db.latest_sequence_number();
         self.db.flush_wal(true).map_err(|error| self.failure.remember(from_rocks(error)))?;
-        // After a failed sync, a later sync may succeed without writing anything, so it must not advance the watermark.
+        // `note_sequence` records that all writes up to `sequence` are on disk. Skip the call if the engine has failed:
+        // after a failed sync, a later sync may report success without writing the lost data.
         if self.failure.check().is_ok() {
             self.note_sequence(sequence);
         }
         Ok(())
     }
 
-    /// Writes `batch`, together with all deferred writes if `with_all` is set or the batch requires them. Returns false
-    /// and writes nothing if RocksDB stalls and `on_stall` does not allow waiting.
+    /// Writes `batch`. Also writes the contents of the write-back buffer if `with_all` is set, if an operation in the
+    /// batch requires that, or if the buffer has reached a size limit. Returns false and writes nothing if RocksDB
+    /// stalls and `on_stall` does not allow waiting.
     fn write_locked(&self, writer: &mut Writer, batch: &WriteBatch, with_all: bool, on_stall: OnStall) -> Result<bool> {
         self.read_cache.write(batch, || self.write_announced(writer, batch, with_all, on_stall))
     }
@@ -111,8 +115,8 @@ impl Shared {
         self.failure.check()?;
         let Writer { buffer, deferred } = writer;
         let mut next = buffer.clone();
-        // The capacity is an estimate. RocksDB uses varint lengths, which are shorter than ours, but adds a column
-        // family id of up to five bytes. The batch grows if needed.
+        // The capacity is an estimate, and the RocksDB batch grows if needed. Compared with `batch`, RocksDB encodes
+        // lengths in fewer bytes, but adds a column family id of up to five bytes to each operation.
         let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(ROCKS_HEADER_BYTES + batch.encoded_bytes());
         let (family, mut deletions) = (self.families(), Deletions::default());
         for op in batch.ops() {
@@ -142,8 +146,9 @@ impl Shared {
             let options = if on_stall == OnStall::Wait { &self.unsynced } else { &self.no_slowdown };
             match self.db.write_opt(rocks, options) {
                 Ok(()) => self.reclaimer.note(batch.encoded_bytes(), deletions),
-                // `Incomplete` means that a write that may not wait met a stall. A waiting write gets it only if a
-                // background error would make the stall permanent, which is a failure.
+                // With `OnStall::Reject`, `Incomplete` only means that RocksDB is stalled. With `OnStall::Wait`,
+                // RocksDB returns `Incomplete` only if a background error would make the stall permanent, so the next
+                // arm treats the error as a failure.
                 Err(error) if error.kind() == ErrorKind::Incomplete && on_stall == OnStall::Reject => {
                     self.published.write().in_flight = None;
                     return Ok(false);
@@ -180,9 +185,10 @@ impl Shared {
         }
     }
 
-    /// Periodically flushes the column families whose write buffers rarely fill, so that write-ahead logs are deleted a
-    /// few at a time. A log is kept while any write buffer has data from it, and deferred writes take minutes to fill a
-    /// buffer. Deleting many logs together blocks a disk mounted with `discard`: 750 MB takes almost a second.
+    /// Periodically requests a flush of `Cf::Lock` and `Cf::Raft`, so that write-ahead logs are deleted a few at a
+    /// time. RocksDB keeps a log while any memtable has data from that log, and the memtables of these two column
+    /// families take minutes to fill. Without the flush, many logs would be deleted together, which blocks a disk
+    /// mounted with `discard`: deleting 750 MB takes almost a second.
     fn flush_to_release_wals(&self, deferred: &mut DeferredWrites) {
         if deferred.unflushed_bytes >= 2 * flush_bytes(Cf::Raw, &self.options) {
             deferred.unflushed_bytes = 0;
@@ -190,7 +196,8 @@ impl Shared {
         }
     }
 
-    /// Publishes the write-back buffer together with RocksDB's sequence number.
+    /// Makes the current write-back buffer visible to readers. RocksDB's sequence number is stored with the buffer, so
+    /// that a reader can pick the buffer that matches its RocksDB snapshot.
     pub(super) fn publish(&self, writer: &Writer) {
         let sequence = self.db.latest_sequence_number();
         *self.published.write() = Published { sequence, now: writer.buffer.clone(), in_flight: None };

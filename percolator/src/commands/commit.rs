@@ -14,7 +14,7 @@ use crate::{Key, KeyError, KnownRecords, LockKind, Outcome, Reply, Result, Times
 pub struct Commit {
     /// The keys to commit. The list may be empty or contain duplicates.
     pub keys: Vec<Key>,
-    /// The transaction.
+    /// The start timestamp, which identifies the transaction.
     pub start_ts: Timestamp,
     /// The commit timestamp, allocated after all prewrites of the transaction succeeded.
     pub commit_ts: Timestamp,
@@ -30,7 +30,7 @@ impl Commit {
         self.execute_knowing(view, KnownRecords::NONE)
     }
 
-    /// Like [`Commit::execute`], but skips the lookups of records that `known` rules out.
+    /// Like [`Commit::execute`], but skips the lookup of a write record if `known` shows that the record cannot exist.
     ///
     /// # Errors
     /// See [`crate::Error`].
@@ -57,7 +57,8 @@ impl Commit {
         let any = if failpoint::is_on(COMMIT_ANY_LOCK) { load_lock(view, key)? } else { None };
         if let Some(own) = OwnLock::load(view, key, any.map_or(self.start_ts, |lock| lock.start_ts))? {
             if own.lock.kind == LockKind::Pessimistic && own.lock.is_on_primary(key) {
-                // The primary has not been prewritten, so the transaction cannot commit.
+                // The primary key still has its pessimistic lock, so its prewrite has not happened and the transaction
+                // cannot commit.
                 return Ok(Err(KeyError::TxnLockNotFound { start_ts: self.start_ts, key: user_key(key)? }));
             }
             if let Err(error) = check_min_commit_ts(key, &own.lock, self.commit_ts)? {

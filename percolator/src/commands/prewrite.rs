@@ -18,8 +18,8 @@ use crate::{
     Mutation, MutationOp, Outcome, Reply, Result, SHORT_VALUE_BYTES_MAX, Timestamp, WriteKind, WriteRecord,
 };
 
-/// A prewrite stops checking keys when its errors exceed this size, because each error may contain a long primary key.
-/// The client resolves the reported conflicts and retries.
+/// A prewrite stops checking keys when the total size of its errors exceeds this limit. The limit bounds the response,
+/// in which each error may contain a long primary key. The client resolves the reported conflicts and retries.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// Locks keys for a transaction.
@@ -30,7 +30,7 @@ pub struct Prewrite {
     pub mutations: Vec<Mutation>,
     /// The transaction's primary key (a user key).
     pub primary: Bytes,
-    /// The transaction.
+    /// The start timestamp, which identifies the transaction.
     pub start_ts: Timestamp,
     /// Time to live of the locks, in milliseconds after the physical part of `start_ts`.
     pub ttl_ms: u64,
@@ -38,9 +38,11 @@ pub struct Prewrite {
     pub txn_size: u64,
     /// The lower bound of the commit timestamp.
     ///
-    /// In two-phase commit, a nonzero value means that readers may push the bound further, and that the client handles
-    /// [`KeyError::CommitTsExpired`]. Zero means that readers must wait for the transaction. In async and one-phase
-    /// commit, this is the value that [`crate::InMemoryLocks::lock_in_memory`] returned.
+    /// In async and one-phase commit, this is the value that [`crate::InMemoryLocks::lock_in_memory`] returned.
+    ///
+    /// In two-phase commit, a nonzero value allows a reader to raise the lock's bound instead of waiting. The client
+    /// must then retry its commit after [`KeyError::CommitTsExpired`]. A client that cannot retry sends zero, and
+    /// readers wait for its locks.
     pub min_commit_ts: Timestamp,
     /// The newest timestamp at which a pessimistic transaction locked a key; zero for an optimistic transaction. The
     /// commit timestamp must be greater.
@@ -147,10 +149,12 @@ impl Prewrite {
             Finding::Shared { .. } | Finding::Locked(_) | Finding::Committed(_) => false,
         };
         let is_one_phase = self.commit_by == CommitBy::OnePhase && findings.iter().all(|(_, finding)| is_free(finding));
-        // The locks determine the protocol, not this request: an earlier attempt may have used a different protocol.
+        // The reply reports async commit only if every lock uses async commit. `self.commit_by` does not tell, because
+        // an earlier attempt may have written some locks with a different protocol.
         let mut is_async = true;
-        // Other clients compute the commit timestamp from the locks alone, and the owner must get the same result. So
-        // keys that are only checked do not affect the reply, unless the request has no other keys.
+        // A `CheckNotExists` writes no lock. Other clients compute the timestamp of an async commit from the locks
+        // alone, and the transaction's own client must get the same result. So a `CheckNotExists` affects the reply
+        // only if the request has no other mutations.
         let checks_count = self.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS);
         for (mutation, finding) in findings {
             match finding {
@@ -252,7 +256,8 @@ impl Prewrite {
         let was_shared = others.are_shared();
         let shares = was_shared && mutation.op == MutationOp::Lock && *key != Key::encode(&self.primary);
         if let Some(other) = others.locks().first().filter(|_| !shares && !failpoint::is_on(OVERLOOK_OTHER_HOLDERS)) {
-            // A prewrite does not wait to upgrade a shared lock: a deadlock between two upgrades would not be detected.
+            // Other transactions share the lock, but this mutation needs an exclusive lock. Fail instead of waiting for
+            // them, because a deadlock between two such upgrades would not be detected.
             return self.check_other_lock(view, mutation, other);
         }
         let finding = self.check_records(view, mutation, known, held, was_shared && !shares)?;
@@ -294,12 +299,14 @@ impl Prewrite {
             versions.older()?;
         }
         let counts = |at: Timestamp| match mutation.guard {
-            // This holds even under a leftover pessimistic lock: the client did not read the key when it took the lock.
+            // Every commit since `start_ts` is a conflict, even if this transaction has a leftover pessimistic lock on
+            // the key. The client did not read the key when it took that lock.
             KeyGuard::Prewrite => true,
             KeyGuard::PessimisticLock if !is_upgrade => held.is_none(),
             KeyGuard::OtherKey if failpoint::is_on(COMMIT_BLIND_WRITES_IN_ANY_ORDER) => false,
-            // A commit timestamp that the store chooses must be above the key's newest commit. Other holders of a
-            // shared lock may have committed after the lock was acquired.
+            // A commit since `start_ts` is allowed here: it comes from another holder of a shared lock, or the key was
+            // not locked. But if the store chooses the commit timestamp, that timestamp must be above the key's newest
+            // commit.
             KeyGuard::PessimisticLock | KeyGuard::OtherKey => {
                 self.commit_by != CommitBy::TwoPhases && at >= self.bound()
             }
@@ -310,7 +317,8 @@ impl Prewrite {
             }
             return Ok(Err(self.conflict(key, at, by, ConflictReason::Optimistic)?));
         }
-        // If a newer commit was tolerated above, check the newest value instead of the value before `start_ts`.
+        // If `conflict` is set, the key has a commit since `start_ts` that did not count as a conflict. The existence
+        // check must then use the newest value instead of the value before `start_ts`.
         let version = if conflict.is_some() { Timestamp::MAX } else { Timestamp(self.start_ts.0.saturating_sub(1)) };
         Ok(self.check_existence(view, mutation, version)?.map(|()| Finding::Free { has_rollback, held }))
     }
@@ -336,9 +344,9 @@ impl Prewrite {
         Ok(Ok(Finding::Locked(lock)))
     }
 
-    /// True if `mutation` differs from the put or deletion that is already stored for this `start_ts`, which means that
-    /// the client has reused the timestamp. Records of kind `Lock` are not compared, because a range deletion converts
-    /// any write to that kind.
+    /// True if `mutation` differs from the put or deletion that is already stored for this `start_ts`. A difference
+    /// means that the client has reused the timestamp for another write. Callers skip the comparison for a stored
+    /// record of kind `Lock`, because a range deletion converts puts and deletions to that kind.
     fn differs<V: ReadView>(&self, view: &V, mutation: &Mutation, is_put: bool, short: Option<&[u8]>) -> Result<bool> {
         Ok(match (mutation.op.value(), short) {
             _ if failpoint::is_on(OVERLOOK_OTHER_VALUE) => false,
@@ -382,7 +390,8 @@ impl Prewrite {
             _ if mutation.assertion == Assertion::None => false,
             AssertionLevel::Off => false,
             AssertionLevel::Strict => true,
-            // Skip the assertion if the newest record does not show whether the key exists.
+            // A `Lock` or `Rollback` record does not show whether the key exists. If the newest record is of such a
+            // kind, skip the assertion instead of searching older records.
             AssertionLevel::Fast => {
                 let newest = Versions::of(view, &mutation.key, version)?.record()?.map(|(_, record)| record.kind);
                 !matches!(newest, Some(WriteKind::Lock | WriteKind::Rollback))
@@ -513,12 +522,13 @@ enum Finding {
     Locked(Lock),
     /// This transaction has already committed the key.
     Committed(Timestamp),
-    /// No conflict, and the lock `held` remains shared with `others`. The transaction must use two-phase commit,
-    /// because the store could otherwise choose the same commit timestamp for two holders.
+    /// No conflict, and this transaction's lock `held` remains shared with the holders in `others`. The transaction
+    /// must use two-phase commit, because the store could otherwise choose the same commit timestamp for two holders.
     Shared { held: Lock, others: Holders },
     /// No conflict.
     Free {
-        /// True if another transaction's rollback record is at the timestamp that a one-phase commit would use.
+        /// True if another transaction's rollback record is at the timestamp that a one-phase commit would use. The
+        /// commit record overwrites that record, and must preserve the rollback in `has_overlapped_rollback`.
         has_rollback: bool,
         /// This transaction's pessimistic lock.
         held: Option<Lock>,

@@ -30,7 +30,7 @@ const EVENTS_MAX: usize = 256;
 /// The token of the waker. Connection tokens start at 1.
 const WAKER: Token = Token(0);
 
-/// Poller of all connections for raft messages. Dropping it closes them.
+/// The poller of all incoming Raft connections. Dropping the poller closes the connections.
 pub struct Arrivals {
     poll: Poll,
     events: Events,
@@ -51,17 +51,19 @@ pub(super) enum Arrival {
     Ended,
 }
 
-/// An admitted connection.
+/// A connection that has passed the handshake.
 #[derive(Debug)]
 pub(super) struct Accepted {
     pub(super) stream: std::net::TcpStream,
     /// The TLS state, if the connection is encrypted.
     pub(super) cipher: Option<Cipher>,
-    /// The store that the sender identified itself as. `None` for an older node that sends no hello and is not checked.
+    /// The store that the sender named in its handshake. `None` for an older node that sends no handshake message. The
+    /// messages of such a node are not checked against a store id.
     pub(super) speaker: Option<Speaker>,
     /// The identity of the remote end, if TLS is configured on this node.
     pub(super) peer: Option<Arc<Peer>>,
-    /// The recovery number from the sender's hello.
+    /// The recovery number from the sender's handshake. The number rises with each recovery from lost stores, and a
+    /// connection with an outdated number is closed.
     pub(super) recovery_number: u64,
 }
 
@@ -96,7 +98,8 @@ impl ArrivalSender {
 }
 
 impl Arrivals {
-    /// Creates the poller, which delivers messages to `inbox`, and the service that passes accepted connections to it.
+    /// Creates the poller and the service that accepts connections. The service passes each connection to the poller,
+    /// and the poller delivers the messages to `inbox`.
     pub(super) fn open(network: Arc<GrpcNetwork>, inbox: Arc<dyn Inbox>) -> io::Result<(RaftTransportService, Self)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
@@ -207,8 +210,8 @@ enum End {
 }
 
 impl Connection {
-    /// Reads all available bytes, and the end of the stream if `is_ended` is set. The amount is bounded, because Raft
-    /// limits its messages in flight.
+    /// Reads all available bytes. `is_ended` means that the sender has closed the connection, so the read continues to
+    /// the end of the stream. The loop cannot run indefinitely, because Raft limits the messages in flight.
     fn take_in(&mut self, is_ended: bool, buffer: &mut [u8], service: &RaftTransportService) -> Result<(), End> {
         loop {
             let read = match self.stream.read(buffer) {
@@ -219,8 +222,8 @@ impl Connection {
                 Err(error) => return Err(End::Closed(error.to_string())),
             };
             self.take_bytes(buffer.get(..read).unwrap_or_default(), service)?;
-            // After a short read, the socket is empty and new data raises a new event. A close that was already
-            // signalled raises no new event, so it must be read now.
+            // After a short read, the socket is empty, and new data will raise a new poll event. A close that the poll
+            // has already reported raises no further event, so in that case keep reading until the end of the stream.
             if read < buffer.len() && !is_ended {
                 return Ok(());
             }
@@ -230,7 +233,8 @@ impl Connection {
     /// Buffers the bytes that were read, and delivers every complete batch to the inbox.
     fn take_bytes(&mut self, read: &[u8], service: &RaftTransportService) -> Result<(), End> {
         if self.recovery_number < service.network.recovery_number() {
-            // The sender reconnects, and is then either admitted or rejected with a reason.
+            // The cluster has been recovered since the handshake, and the sender may be a store that was declared lost.
+            // Closing the connection forces a new handshake, which admits the sender or rejects it with a reason.
             return Err(End::Closed("it was opened before a recovery".to_owned()));
         }
         match &mut self.cipher {

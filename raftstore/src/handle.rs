@@ -53,7 +53,8 @@ pub struct RegionView<V> {
     /// The engine's read view.
     pub view: V,
     pub(crate) delegate: Arc<ReadDelegate>,
-    /// False if the view cannot contain a restore mark.
+    /// False if this store has never seen a restore mark, which closes a key range during a restore. Readers can then
+    /// skip loading the region's marks from the view.
     pub(crate) may_be_marked: bool,
 }
 
@@ -191,7 +192,8 @@ impl<E: Engine> Raftstore<E> {
         disks.check_room(region, self.store_id(), disks.any() && is_short())
     }
 
-    /// Sets whether the store is isolated. An isolated store neither votes nor acknowledges entries.
+    /// Sets whether the store is isolated. An isolated store drops incoming Raft messages and rejects snapshots, so its
+    /// peers neither vote nor acknowledge entries.
     #[doc(hidden)]
     pub fn set_isolated(&self, is_isolated: bool) {
         self.shared.mailboxes.is_isolated.store(is_isolated, Ordering::Relaxed);
@@ -214,15 +216,17 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.disks().note(self.store_id(), is_low);
     }
 
-    /// Sets how many bytes of a nearly full disk may be used for snapshots that replace larger replicas. Snapshots
-    /// consume this budget, so the node sets it again after every disk check.
+    /// Sets the disk space that a nearly full store may use to receive snapshots that are smaller than the replicas
+    /// they replace (see `shrinking.rs`). Each such snapshot reduces the budget, so the node calls this after every
+    /// disk check.
     #[doc(hidden)]
     pub fn note_room(&self, bytes: u64) {
         self.shared.delegates.disks().shrinking.set_room(bytes);
     }
 
-    /// Estimates replica sizes, to find the replicas through which a full store (this one or another) can free space.
-    /// The node calls this every few seconds, on a thread that may block.
+    /// Estimates replica sizes while some store's disk is nearly full. That store receives no log entries, so it frees
+    /// space by replacing replicas with smaller snapshots, and the estimates show which replicas qualify. The node
+    /// calls this every few seconds, on a thread that may block.
     ///
     /// # Errors
     /// If the engine fails.
@@ -249,7 +253,7 @@ impl<E: Engine> Raftstore<E> {
         }
         if left < self.shared.config.lease() / 3 && delegate.ask_renewal() {
             let region = state.region.region_id();
-            // If the mailbox rejects the message, the first read after the lease expires uses ReadIndex.
+            // Renewal is best effort: if the mailbox is full, the lease expires and the next read uses ReadIndex.
             let _ = self.mailbox(region).offer(StoreMessage::RenewLease(region));
         }
         self.shared.metrics.lease_reads.inc();
@@ -286,8 +290,8 @@ impl<E: Engine> Raftstore<E> {
     }
 
     /// Like [`Raftstore::propose`], but also returns the duration of each stage of the write. The proposal is queued
-    /// when this function returns, but the raft loop is woken only when the future is polled or dropped. Proposals made
-    /// before then can share a log entry.
+    /// when this function returns, but the raft loop is woken only when the future is polled or dropped. A caller can
+    /// therefore queue several proposals before the wake-up, so that they can share a log entry.
     ///
     /// # Errors
     /// As [`Raftstore::propose`].
@@ -409,8 +413,8 @@ impl<E: Engine> Raftstore<E> {
         result.await.unwrap_or(Err(RegionError::StaleCommand))
     }
 
-    /// The store's GC safe point. Read it after taking a view: any version that GC has removed from the view is then
-    /// below the returned value.
+    /// The store's GC safe point. Call this after taking a view, not before: every version that GC has removed from the
+    /// view is then below the returned value.
     pub fn safe_point(&self) -> u64 {
         self.shared.delegates.safe_point().get()
     }
@@ -426,7 +430,7 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.all().iter().map(|delegate| delegate.status(now)).collect()
     }
 
-    /// A counter that increases when a replica is added, or when its role, leader, range or membership changes.
+    /// A counter that increases when a replica is added, or when a replica's role, leader, range or membership changes.
     #[doc(hidden)]
     pub fn state_changes(&self) -> u64 {
         self.shared.delegates.state_changes()

@@ -1,5 +1,5 @@
-//! Routes each message to the raft loop that owns its region. While the node runs, a region stays in the loop that
-//! created it. After a restart, the region id determines the loop.
+//! Routes each message to the raft loop that owns the message's region. A region that a split creates starts in its
+//! parent's loop, and no region changes loops while the node runs. After a restart, the region id determines the loop.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,9 @@ use crate::message::{Mailbox, Refused, StoreMessage};
 use crate::read_delegate::{ReadDelegate, ReadDelegates};
 use crate::store::Job;
 
-/// A region id that is never allocated. `StoreMessage::Cleared` with this id signals pending recovery jobs. The enum is
-/// public, so a variant cannot be added for this.
+/// A sentinel that turns `StoreMessage::Cleared` into the signal "take your recovery jobs from `Mailboxes::jobs`". The
+/// signal has no variant of its own because `StoreMessage` is a public, exhaustive enum, so a new variant would break
+/// the crate's API. No region has id 0, so the signal cannot be mistaken for a real `Cleared` message.
 pub(crate) const JOBS_PENDING: RegionId = RegionId(0);
 
 /// The maximum number of entries in `Mailboxes::early`. Beyond it, the message with the lowest region id is dropped.
@@ -25,11 +26,11 @@ const EARLY_MESSAGES_MAX: usize = 1_024;
 pub struct Mailboxes {
     delegates: Arc<ReadDelegates>,
     by_loop: Vec<Mailbox>,
-    /// The latest message for each region that does not exist on this store yet. This happens when a new region
-    /// campaigns before this store has applied the split. All loops share the map, because the message is routed by
-    /// region id but the region is created in its parent's loop.
+    /// The latest message for each region that does not exist on this store yet, such as a vote request from a new
+    /// region whose split this store has not applied. All loops share the map, because the loop that receives the
+    /// message (chosen by region id) may differ from the loop that creates the region (the parent's loop).
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
-    /// The pending recovery jobs of each loop.
+    /// The recovery jobs that wait to be taken by a loop, by loop index. See `JOBS_PENDING`.
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
     /// If set, messages from other stores are dropped.
     pub(crate) is_isolated: AtomicBool,
@@ -37,7 +38,8 @@ pub struct Mailboxes {
     pub(crate) refuses_snapshots: AtomicBool,
 }
 
-/// A guard that wakes the raft loop when it is dropped, for a proposal that was queued without a wake-up.
+/// A guard for a proposal that was queued without waking the raft loop. Dropping the guard wakes the loop, unless the
+/// proposal must wait for uncommitted entries anyway, or this thread will wake the loop after further proposals.
 pub(crate) struct WakeOnDrop<'a> {
     mailbox: &'a Mailbox,
     delegate: Option<Arc<ReadDelegate>>,
@@ -69,12 +71,14 @@ impl Mailboxes {
         Ok(())
     }
 
-    /// The mailbox of the loop that owns `region`, or would own it if it were here.
+    /// The mailbox of the loop that owns `region`. For a region that is not on this store, `home_loop` chooses the
+    /// loop.
     pub(crate) fn of(&self, region: RegionId) -> &Mailbox {
         self.of_loop(self.slot_of(region))
     }
 
-    /// The index of the loop that owns `region`, or would own it. Retired replicas are included.
+    /// The index of the loop that owns `region`, even if a recovery has retired the replica. For a region that is not
+    /// on this store, `home_loop` chooses the loop.
     pub(crate) fn slot_of(&self, region: RegionId) -> usize {
         if self.by_loop.len() == 1 {
             return 0;
@@ -108,7 +112,8 @@ impl Mailboxes {
         mailbox.offer_unless(message, || true).map(|()| WakeOnDrop { mailbox, delegate })
     }
 
-    /// Saves a message for a region that has no peer in the loop `slot`.
+    /// Saves a message for a region that has no peer in the calling loop, `slot`. The loop that later creates the peer
+    /// fetches the message with `take_early`.
     pub(crate) fn keep_early(&self, region: RegionId, message: RaftMessage, slot: usize) {
         {
             let mut early = self.early.lock();
@@ -117,8 +122,8 @@ impl Mailboxes {
                 early.pop_first();
             }
         }
-        // Another loop may have created the region after the message was routed, and checked `early` before the insert
-        // above.
+        // Another loop may have created the region meanwhile, and called `take_early` before the insert above. That
+        // loop will not look again, so forward the message to it.
         let owner = self.delegates.get(region).ok().map(|delegate| delegate.slot()).filter(|owner| *owner != slot);
         if let Some(owner) = owner
             && let Some(message) = self.take_early(region)

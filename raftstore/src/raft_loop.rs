@@ -43,7 +43,7 @@ pub struct RaftLoop<E> {
     pub clock: Arc<dyn Clock>,
     /// Metrics, which all raft loops share.
     pub metrics: Arc<RaftMetrics>,
-    /// Time spent on log writes, which is attributed to the proposals that wait meanwhile.
+    /// The time spent on log writes, from which each proposal's stopwatch computes its wait for the disk.
     pub(crate) log_writes: LogWrites,
 }
 

@@ -1,10 +1,10 @@
 //! A read delegate publishes a region's leader, term, epoch and lease to the threads that serve requests. The raft loop
 //! writes the delegate, and request threads read it without blocking.
 //!
-//! Lease reads depend on the order of these steps. A reader loads the state, loads the lease, takes its view, and
-//! checks that the state has not changed. The raft loop expires the lease *before* it sends any message of the same
-//! ready batch, and a write is in the engine before it is acknowledged. A view taken under a valid lease therefore
-//! contains every write that was acknowledged before the read began.
+//! Lease reads depend on the following order. A reader loads the state, loads the lease, takes its view, and checks
+//! that the state has not changed. When a peer loses its lease, the raft loop publishes the loss *before* it sends the
+//! messages of that iteration. A write is in the engine before it is acknowledged. A view taken under a valid lease
+//! therefore contains every write that was acknowledged before the read began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,8 +76,8 @@ pub struct RequestContext {
     pub term: u64,
     /// A follower or learner may serve this read, at the leader's read index.
     pub replica_read: bool,
-    /// Any replica may serve this read locally if its resolved timestamp covers the read timestamp. `replica_read` is
-    /// set too, as the fallback.
+    /// Any replica may serve this read locally if the replica's resolved timestamp covers the read timestamp.
+    /// `replica_read` is set too, so that the read otherwise falls back to a replica read.
     pub stale_read: bool,
     /// The client allows this request to add data even if disks are nearly full.
     pub allowed_on_full: bool,
@@ -89,9 +89,9 @@ pub struct ReadDelegate {
     slot: usize,
     state: ArcSwap<DelegateState>,
     lease_until: AtomicU64,
-    /// The wall clock offset that the owning raft loop last observed.
+    /// The offset between the wall clock and the monotonic clock, as the owning raft loop last observed it.
     wall_lead: Arc<WallLead>,
-    /// The store's list of newly led regions.
+    /// The store-wide set in which `set_state` records this region whenever the new state is that of a leader.
     new_leaders: Arc<NewLeaders>,
     state_changes: Arc<AtomicU64>,
     renewal_asked: AtomicBool,
@@ -105,12 +105,12 @@ pub struct ReadDelegate {
     hibernated: AtomicBool,
     /// The replica has had no contact with its Raft group for a long time.
     stray: AtomicBool,
-    /// A recovery has retired the replica. It remains only to reserve its key range.
+    /// A recovery from quorum loss has taken the replica out of service. The delegate only reserves the key range.
     retired: AtomicBool,
     applied: AtomicU64,
     written: AtomicU64,
     committed: AtomicU64,
-    /// The commit index that all followers know, if this peer leads.
+    /// The commit index that all responsive followers have received, or 0 if this peer is not the leader.
     followers_committed: AtomicU64,
     last: AtomicU64,
     load: RegionLoad,
@@ -147,7 +147,8 @@ impl ReadDelegate {
         }
     }
 
-    /// Makes the lease valid only while the wall clock offset matches `wall_lead`.
+    /// Makes the lease valid only while the wall clock keeps the offset `wall_lead` from the monotonic clock. A changed
+    /// offset may mean that the machine was paused, so that the lease has expired unnoticed.
     #[must_use]
     pub fn with_wall_lead(self, wall_lead: Arc<WallLead>) -> Self {
         Self { wall_lead, ..self }
@@ -184,7 +185,8 @@ impl ReadDelegate {
 
     /// The remaining time of the lease. `None` if the lease has expired or the wall clock has jumped.
     pub fn lease_left(&self, clock: &dyn Clock) -> Option<Duration> {
-        // Check the offset first: after a clock jump, the raft loop expires the leases before it stores the new offset.
+        // Load the offset before the lease. After a clock jump, the raft loop expires the leases and then stores the
+        // new offset, so a reader that sees the new offset also sees the expired lease.
         let is_still = self.wall_lead.is_still(clock.wall_lead());
         let left = self.lease_until().since(clock.now());
         (is_still && !left.is_zero()).then_some(left)
@@ -224,12 +226,13 @@ impl ReadDelegate {
         Some(RegionId(self.merging_into.load(Ordering::SeqCst))).filter(|into| into.0 != 0)
     }
 
-    /// Sets the target region of a merge. Only the raft loop may call this, before it changes the state.
+    /// Sets the target region of a merge. Only the raft loop may call this, before the matching `set_state`.
     pub fn set_merging_into(&self, into: Option<RegionId>) {
         self.merging_into.store(into.map_or(0, |into| into.0), Ordering::SeqCst);
     }
 
-    /// The epoch since which every change to this replica was applied from its log. For the raft loops only.
+    /// The epoch at the replica's creation or last snapshot. The replica has passed through every later epoch by
+    /// applying its log, whereas a snapshot can skip epochs. Only raft loops may call this.
     pub(crate) fn known_since(&self) -> RegionEpoch {
         let (version, conf_ver) = &self.known_since;
         RegionEpoch { version: version.load(Ordering::SeqCst), conf_ver: conf_ver.load(Ordering::SeqCst) }
@@ -278,8 +281,8 @@ impl ReadDelegate {
         self.followers_committed.store(index, Ordering::Relaxed);
     }
 
-    /// The commit index that all responsive followers have received. The value may be stale, in which case the commit
-    /// index is sent again.
+    /// The commit index that all responsive followers have received. The value may be too low, which only causes a
+    /// redundant broadcast of the commit index.
     pub fn followers_committed(&self) -> u64 {
         self.followers_committed.load(Ordering::Relaxed)
     }
@@ -297,7 +300,7 @@ impl ReadDelegate {
         self.stray.load(Ordering::Relaxed)
     }
 
-    /// Publishes the index of the last entry that wrote data. A lower index, such as 0, is ignored.
+    /// Publishes the index of the last entry that wrote data. The published index never decreases.
     pub fn set_written(&self, index: u64) {
         self.written.fetch_max(index, Ordering::Relaxed);
     }
@@ -365,7 +368,9 @@ pub struct ReadDelegates {
     table: RwLock<Table>,
 }
 
-/// The delegates and the admissions share one lock, so that admitting a replica is atomic.
+/// The replicas of a store. `admissions` holds the key ranges of replicas that are being created or removed, and the
+/// tombstones of removed peers. One lock covers both fields, so that checking a range for overlaps with either field
+/// and reserving the range are one atomic step. Otherwise, two raft loops could create overlapping replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     pub(crate) delegates: BTreeMap<RegionId, Arc<ReadDelegate>>,
@@ -435,7 +440,7 @@ impl ReadDelegates {
         &self.catch_up_bytes
     }
 
-    /// A limit on the total bytes of all Raft logs. It applies only if it is below the configured limit.
+    /// A limit that tests set on the total size of all Raft logs. The lower of this and the configured limit applies.
     pub(crate) fn log_limit(&self) -> &AtomicU64 {
         &self.log_limit
     }
@@ -487,7 +492,7 @@ impl ReadDelegates {
             .ok_or(RegionError::RegionNotFound { region })
     }
 
-    /// Every delegate, by region id.
+    /// The delegates of all replicas that are not retired, ordered by region id.
     pub fn all(&self) -> Vec<Arc<ReadDelegate>> {
         self.table.read().delegates.values().filter(|it| !it.is_retired()).cloned().collect()
     }
@@ -498,8 +503,8 @@ impl ReadDelegates {
         self.table.read().delegates.values().find(holds).filter(|it| !it.is_retired()).cloned()
     }
 
-    /// If the client's epoch is stale, adds the following adjacent regions to an `EpochNotMatch` error. They were most
-    /// likely split off from the requested region.
+    /// If the client's epoch (`known`) is stale, adds the next regions in key order to an `EpochNotMatch` error. Those
+    /// regions were most likely split off from the requested region, so the client needs them for its retry.
     fn with_neighbours(&self, error: RegionError, known: RegionEpoch) -> RegionError {
         let RegionError::EpochNotMatch { mut current } = error else { return error };
         let Some(last) = current.last().filter(|last| last.epoch().version > known.version) else {

@@ -23,8 +23,8 @@ pub struct Proposal {
     pub epoch: RegionEpoch,
     /// The mutations to apply.
     pub batch: WriteBatch,
-    /// Guards such as latches and in-memory locks. They are dropped when the write's result is known, before the waiter
-    /// is notified.
+    /// Guards such as latches and in-memory locks. The guards are dropped once the write's result is known, and before
+    /// the caller receives that result.
     pub held: Box<dyn Send>,
 }
 
@@ -70,7 +70,7 @@ pub struct MembersRequest {
     pub epoch: RegionEpoch,
     /// The changes. A single change is made directly. Several changes are made atomically, by joint consensus.
     pub changes: Vec<MemberChange>,
-    /// Makes the change even if the live peers would no longer form a quorum, or if it adds a voter that has no data.
+    /// Makes the change even if the live peers would no longer form a quorum, or if a new voter has no data yet.
     pub forced: bool,
 }
 
@@ -78,9 +78,9 @@ impl MembersRequest {
     /// Returns the demotion that must precede this request, if the request removes a voter from a region with an even
     /// number of voters.
     ///
-    /// A removed peer no longer votes, but peers that have not learned of the commit still count it as a voter. They
-    /// cannot elect a leader after one more failure, or at all if there were two voters. A learner still responds to
-    /// their vote requests.
+    /// A removed peer no longer responds to vote requests, but peers that do not know that the removal is committed
+    /// still count it as a voter. Those peers cannot elect a leader after one more failure, or at all if there were two
+    /// voters. A demoted peer still responds to their vote requests, so demoting first avoids this.
     #[doc(hidden)]
     pub fn demotion_before(&self, region: &Region) -> Option<Self> {
         let [MemberChange::Remove(peer)] = self.changes[..] else { return None };
@@ -135,7 +135,7 @@ pub struct Waiter {
     done: Done,
 }
 
-/// The outcome of a proposal that is timed.
+/// The result of a proposal, and the stopwatch that has timed its stages.
 type TimedOutcome = (Result<(), RegionError>, Stopwatch);
 
 enum Done {

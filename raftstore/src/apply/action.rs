@@ -1,5 +1,6 @@
-//! Actions of an apply loop on the engine besides writing batches: it makes and applies snapshots and clears data. Each
-//! comes after everything that was applied before it, and is something that a start can do again.
+//! Writes an apply batch, and runs the engine operations that do not fit in a batch: generating and applying snapshots,
+//! and clearing data. An action runs after all earlier entries are written. If a crash interrupts an action that
+//! changes a replica, the next start repeats the action from the region record.
 
 use nokv_engine::failpoint::{self, DIGEST_AFTER_BATCH};
 use nokv_engine::{Engine, KeyRange, LogBatch, LogOp, RaftLog, WriteBatch};
@@ -14,25 +15,25 @@ use crate::records::{ApplyRecord, Arrival, Liveness, RegionRecord, delete_applie
 use crate::snapshot::RegionSnapshot;
 use crate::{RegionExt, RegionSize, StoreError};
 
-/// An act upon the engine.
+/// An engine operation that runs after the write batch.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// Make a snapshot of the region as it is now.
+    /// Generate a snapshot of the region at its applied index.
     MakeSnapshot(RegionId),
-    /// Apply a snapshot; the region's record says so already.
+    /// Ingest a received snapshot. The region record is already in the `Applying` state.
     TakeIn(Region, Arrival),
-    /// An import is not needed.
+    /// Delete the import (the files of a received snapshot) with this name, which is no longer needed.
     Discard(String),
-    /// Clear the data of a removed replica; the record says so already.
+    /// Delete the data of a removed replica. The region record is already in the `Removing` state.
     Clear(RegionRecord),
 }
 
 impl ApplyContext {
-    /// Writes the batch (without a sync: the log can replay it), notifies the waiters, acts, and returns the reports
-    /// for the raft loop.
+    /// Writes the batch, notifies the waiters, runs the action, and returns the reports for the raft loop. The write is
+    /// not synced, because the entries can be replayed from the Raft log.
     ///
     /// # Errors
-    /// If the disk fails or holds what it must not: no waiter is notified then.
+    /// If the disk fails or stored data is corrupt. If the batch cannot be written, no waiter is notified.
     pub fn execute<E: Engine>(mut self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
         if !self.batch.is_empty() {
             self.write(engine)?;
@@ -40,7 +41,8 @@ impl ApplyContext {
         self.written(engine, notifier)
     }
 
-    /// The first step of [`ApplyContext::execute`]: writes the batch, in parts if views have to be taken in between.
+    /// The first step of [`ApplyContext::execute`]: writes the batch. The batch is split after each consistency check
+    /// entry, because the check needs a view of the data exactly as of that entry.
     ///
     /// # Errors
     /// If the disk fails.
@@ -61,8 +63,8 @@ impl ApplyContext {
         Ok(write_up_to(batch.len())?)
     }
 
-    /// As [`ApplyContext::execute`], unless the engine would have to be waited for: then the context comes back as it
-    /// was.
+    /// Like [`ApplyContext::execute`], but never blocks. Returns the unchanged context as `Ok(Err(_))` if the write
+    /// would stall in the engine, or if the context has an action or a consistency check.
     ///
     /// # Errors
     /// As [`ApplyContext::execute`].
@@ -77,7 +79,8 @@ impl ApplyContext {
         self.written(engine, notifier).map(Ok)
     }
 
-    /// The batch is written.
+    /// The steps after the batch is written: notifies the observers and the waiters, runs the action, and returns the
+    /// reports for the raft loop.
     fn written<E: Engine>(mut self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
         self.publish();
         if !self.outcomes.is_empty() {
@@ -127,7 +130,8 @@ impl Action {
     }
 }
 
-/// Takes an import in and makes the replica a normal one. Synced, since the import is gone afterwards.
+/// Ingests a snapshot's files and sets the region record to `Normal`. The record is synced before the files are
+/// deleted, because a restart that still found `Applying` would need the files.
 fn take_in<E: Engine>(engine: &E, region: &Region, arrival: &Arrival) -> Result<(), StoreError> {
     let clear: Vec<_> = arrival.clear.iter().map(|(start, end)| KeyRange::new(start, end)).collect();
     engine.ingest(&arrival.import, &clear)?;
@@ -146,7 +150,8 @@ fn clear<E: Engine>(engine: &E, record: &RegionRecord) -> Result<(), StoreError>
     Ok(engine.write(&batch, false)?)
 }
 
-/// Does what a replica's record says was still to be done when the store stopped. Returns the record as it is then.
+/// Finishes the snapshot or removal that the region record shows as interrupted by the last shutdown. Returns the
+/// updated record.
 ///
 /// # Errors
 /// If the disk fails.
@@ -159,7 +164,7 @@ pub(crate) fn resume<E: Engine>(
     match &record.liveness {
         Liveness::Normal | Liveness::Merging(_) | Liveness::Tombstone => Ok(record),
         Liveness::Merged(_) => {
-            // Its data is another's; what is left of its log goes.
+            // The data now belongs to the merge target, so only the rest of the log is removed.
             if log.bounds(region.id)?.is_some() || log.state(region.id)?.is_some() {
                 log.write(&LogBatch { ops: vec![remove_log(log, &region)?], ..LogBatch::default() }, false)?;
             }
@@ -186,8 +191,9 @@ fn remove_log(log: &dyn RaftLog, region: &Region) -> Result<LogOp, StoreError> {
     Ok(LogOp::Remove { group: region.id, first, last })
 }
 
-/// A log in an engine of its own is written after the record that describes a snapshot: a crash in between leaves the
-/// old log, which the snapshot replaces. Its hard state stays: nothing was promised since.
+/// Removes the log that precedes a snapshot, if a crash has left it behind. That can happen with a separate log engine,
+/// which is written after the region record that announces the snapshot. The stored hard state is kept: the peer sent
+/// no vote or acknowledgement between the two writes.
 fn begin_log_anew(log: &dyn RaftLog, region: &Region, apply: ApplyRecord) -> Result<(), StoreError> {
     let is_old = match log.bounds(region.id)? {
         Some((first, _)) => first <= apply.applied_index,

@@ -1,5 +1,6 @@
-//! Effects of entries on the replicas themselves, besides their data: a log is compacted, a region becomes several.
-//! Apply writes the records; the raft loop is notified and does the rest (peers, delegates, logs).
+//! The effects of entries on a replica's metadata, such as log compaction, splits and membership changes. The applier
+//! writes the region records, and reports each [`Change`] to the raft loop, which updates the peers, delegates and
+//! logs.
 
 use std::sync::Arc;
 
@@ -14,44 +15,44 @@ use crate::entry::decode_members_context;
 use crate::merge::{Prepared, Source};
 use crate::records::{ApplyRecord, Liveness, RegionRecord};
 
-/// A change of a replica, reported to the raft loop once it is in the engine.
+/// A change to a replica's metadata. The change is reported to the raft loop after it is written to the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// The log may be compacted up to this entry.
     CompactLog {
-        /// Last entry that may go.
+        /// The index of the last entry that may be removed.
         index: u64,
-        /// Its term.
+        /// The term of that entry.
         term: u64,
     },
-    /// The region became these: first itself, then the new ones.
+    /// The region was split. The original region comes first, followed by the new regions.
     Split(Vec<Region>),
-    /// The region has other members. If this store is none of them, its replica has applied its last entry.
+    /// The membership changed. If the change removes this store's peer, the replica applies no further entries.
     Members {
-        /// For raft.
+        /// The configuration change to pass to raft-rs.
         change: ConfChangeV2,
-        /// The region from now on.
+        /// The region after the change.
         region: Region,
     },
-    /// A snapshot's data is in the engine: the replica has the region and the index of the snapshot.
+    /// A snapshot was ingested. The replica now has the snapshot's region metadata and applied index.
     Snapshot,
-    /// The region is frozen, to be merged.
+    /// `PrepareMerge` was applied: the region is frozen (rejects requests) as the source of a merge.
     Prepared(Prepared, Region),
-    /// The region is frozen no more.
+    /// The merge was rolled back, and the source region serves requests again.
     RolledBack(Region),
-    /// The next entry merges this region, whose replica here must be frozen first.
+    /// The next entry is a `CommitMerge` of the given source. Apply waits until the source's local replica is frozen.
     Awaits(Box<Source>),
-    /// The region took this one over.
+    /// `CommitMerge` was applied: the region has absorbed the source region.
     Merged {
-        /// The region that was taken over.
+        /// The source region.
         source: Region,
-        /// The region that took it over, as it is now.
+        /// The target region after the merge.
         region: Region,
     },
 }
 
-/// Writes the records of a region that becomes several. Returns what is left of itself; `None` if the regions do not
-/// tile it, which no leader of ours proposes.
+/// Writes the records of all regions that result from a split, and returns the shrunken original region. Returns `None`
+/// if `regions` does not start with `region`'s id or does not cover its range exactly, which means a corrupt entry.
 pub(super) fn apply_split(
     region: &Region,
     regions: Vec<Region>,
@@ -84,14 +85,15 @@ fn put_region(batch: &mut WriteBatch, region: &Region) {
     RegionRecord { liveness: Liveness::Normal, region: region.clone() }.put(batch);
 }
 
-/// A membership entry: its change and what becomes of the region; `None` if it is not one of ours.
+/// Decodes a membership entry into the expected epoch, the configuration change and the resulting region. Returns
+/// `None` if the entry is malformed.
 pub(super) fn decode_members(entry: &Entry) -> Option<(RegionEpoch, ConfChangeV2, Region)> {
     let change = ConfChangeV2::parse_from_carllerche_bytes(&entry.data).ok()?;
     let (epoch, region) = decode_members_context(&entry.context)?;
     Some((epoch, change, region))
 }
 
-/// Writes the record of a region with other members. Returns whether this store's peer is still one.
+/// Writes the region record after a membership change. Returns whether this store's peer, `me`, is still a member.
 pub(super) fn put_members(before: &Region, region: &Region, me: PeerId, batch: &mut WriteBatch) -> bool {
     if region.peer(me).is_some() {
         put_region(batch, region);
@@ -101,7 +103,8 @@ pub(super) fn put_members(before: &Region, region: &Region, me: PeerId, batch: &
     false
 }
 
-/// The record of a replica that goes: the region with this store's peer among its members.
+/// Builds the `Removing` record of a replica. The local peer `me` is put back into the member list, so that the record,
+/// which later becomes the tombstone, shows which peer was removed.
 pub(crate) fn removing_record(region: &Region, me: Option<Peer>) -> RegionRecord {
     let mut region = region.clone();
     if let Some(me) = me {

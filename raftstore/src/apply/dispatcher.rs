@@ -21,7 +21,8 @@ use crate::notifier::Notifier;
 pub(crate) enum Work {
     /// A task that has not been applied yet.
     Task(ApplyTask),
-    /// The output of tasks that were applied inline. The batch still has to be written and reported.
+    /// The output of tasks that the raft loop applied inline, but could not write without blocking. The apply loop
+    /// writes the batch and reports the results.
     Decided(ApplyContext),
 }
 
@@ -43,8 +44,8 @@ pub(crate) struct Shared {
     pub(super) applier: Mutex<Applier>,
     /// The number of work items that the apply loop has not yet finished and reported.
     pub(super) unfinished: AtomicUsize,
-    /// The size of the unfinished work. The apply loop drains it independently of Raft, so dropping appends while it is
-    /// high cannot cause a deadlock.
+    /// The size in bytes of the unfinished work. The raft loop drops incoming appends while the size is too high. That
+    /// cannot deadlock, because the apply loop needs no Raft message to finish its work.
     pub(super) unfinished_bytes: AtomicUsize,
 }
 
@@ -74,7 +75,8 @@ impl<E: Engine> ApplyDispatcher<E> {
     }
 
     /// Applies or queues the tasks, in order. Returns the reports of the tasks that were applied inline. The raft loop
-    /// must not process these reports until it has advanced the current `Ready`s.
+    /// must not process these reports before `Store::persisted`, because a peer must not change while raft-rs has an
+    /// outstanding `Ready` for it.
     ///
     /// # Errors
     /// If the disk fails or an entry cannot be decoded. No waiter of that batch is notified.
@@ -101,8 +103,9 @@ impl<E: Engine> ApplyDispatcher<E> {
     }
 
     /// Whether `message` is a non-empty append that must be dropped because the apply backlog exceeds
-    /// `backlog_bytes_max`. A replica outside the quorum does not slow down its leader, so its backlog would otherwise
-    /// grow with the number of regions. The leader retransmits the entries.
+    /// `backlog_bytes_max`. A leader does not wait for a slow follower if the others form a quorum, and a limit per
+    /// region would let the follower's backlog grow with the number of regions. The leader retransmits the dropped
+    /// entries.
     pub(crate) fn should_drop(&self, message: &StoreMessage, backlog_bytes_max: usize) -> bool {
         let StoreMessage::Raft(envelope) = message else { return false };
         self.shared.unfinished_bytes.load(Ordering::Relaxed) > backlog_bytes_max
@@ -110,7 +113,8 @@ impl<E: Engine> ApplyDispatcher<E> {
                 .is_ok_and(|message| message.get_msg_type() == MessageType::MsgAppend && !message.entries.is_empty())
     }
 
-    /// The number of leading tasks to apply inline. It is zero while the apply loop has unfinished work.
+    /// The number of leading tasks to apply inline. The number is zero while the apply loop has unfinished work, which
+    /// an inline task must not overtake.
     fn count_inline(&self, tasks: &[ApplyTask]) -> usize {
         if self.shared.unfinished.load(Ordering::Acquire) > 0 {
             return 0;

@@ -1,6 +1,6 @@
-//! Entries of a merge. The source's freezes it; the target's takes it over, and waits until the source's replica on
-//! this store is frozen, too. Other regions go on meanwhile: what is committed behind it in the target's log waits in
-//! line.
+//! Applies the entries of a merge. `PrepareMerge` freezes the source region, which then rejects writes. `CommitMerge`
+//! extends the target region over the source's range, but only once the source's replica on this store is frozen. Until
+//! then, the target is *parked*: its committed entries are queued, while other regions continue to apply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::message::StoreMessage;
 use crate::records::{Liveness, RegionRecord, delete_applied};
 use crate::{RegionError, RegionExt, StoreError};
 
-/// Committed entries that wait for a source.
+/// The queued work of a merge target that waits for the source's local replica to be frozen.
 #[derive(Debug)]
 pub(super) struct Parked {
     source: RegionId,
-    /// In order; the first begins with the entry that takes the source over.
+    /// The queued tasks, in log order. The first task begins with the `CommitMerge` entry.
     tasks: VecDeque<CommittedEntries>,
     snapshot_wanted: bool,
 }
 
 impl Applier {
-    /// Takes up where a frozen replica stood when the store stopped.
+    /// Restores the state of a replica that was frozen as a merge source when the store stopped.
     pub fn resume_merge(&mut self, region: RegionId, prepared: Prepared) {
         if let Some(replica) = self.replicas.get_mut(&region) {
             replica.merging = Some(prepared);
@@ -47,8 +47,9 @@ impl Applier {
         self.apply_entries(task, None, context)
     }
 
-    /// A frozen replica makes none: a snapshot would have to say so, and nobody can need one, since its log is not
-    /// compacted.
+    /// Schedules the generation of a snapshot. A parked target postpones the snapshot until the merge is applied. A
+    /// frozen source refuses, because a snapshot cannot carry the frozen state. Its followers need no snapshot, because
+    /// the source's log is not compacted during the merge.
     pub(super) fn make_snapshot(&mut self, region: RegionId, context: &mut ApplyContext) {
         match self.replicas.get_mut(&region) {
             Some(Replica { parked: Some(parked), .. }) => parked.snapshot_wanted = true,
@@ -60,7 +61,8 @@ impl Applier {
         }
     }
 
-    /// The source's peer is frozen: the target goes on.
+    /// Applies the queued entries of `target`, now that the local replica of `source` is frozen. A later `CommitMerge`
+    /// among these entries parks the target again.
     pub(super) fn unpark(
         &mut self,
         target: RegionId,
@@ -86,7 +88,8 @@ impl Applier {
 }
 
 impl Replica {
-    /// The source that `entry` takes over, if it does and that one is not the `frozen` one.
+    /// Returns the source region to wait for, if `entry` is a `CommitMerge` that this replica will accept. Returns
+    /// `None` if that source is `frozen`, the region that the caller knows to be frozen already.
     pub(super) fn awaits(&self, entry: &Entry, frozen: Option<RegionId>) -> Option<Source> {
         if entry.get_entry_type() != EntryType::EntryNormal || !crate::entry::changes_region(&entry.data) {
             return None;
@@ -103,7 +106,8 @@ impl Replica {
         }
     }
 
-    /// Stops before the first of the task's entries; what was applied before it is reported.
+    /// Queues `task`, which begins with a `CommitMerge` entry, until the source is frozen. Reports the entries that
+    /// were applied before that entry.
     pub(super) fn park(&mut self, task: CommittedEntries, changes: Vec<Change>, context: &mut ApplyContext) {
         let region_id = task.region_id;
         let source = changes.iter().rev().find_map(|change| match change {
@@ -113,7 +117,7 @@ impl Replica {
         let source = source.expect("the caller has just added the source that it awaits");
         self.record.put(region_id, &mut context.batch);
         let (index, term) = (self.record.applied_index, self.record.applied_term);
-        // Among the entries before may be writes.
+        // The entries applied so far may include writes, so report `index` as `written_index`.
         context.applied.push(Applied {
             region_id,
             index,
@@ -126,7 +130,7 @@ impl Replica {
         self.parked = Some(Parked { source, tasks: VecDeque::from([task]), snapshot_wanted: false });
     }
 
-    /// The error with which a frozen replica refuses whatever was proposed for it.
+    /// The error with which a frozen merge source rejects entries, or `None` if the replica is not frozen.
     pub(super) fn refuses(&self) -> Option<RegionError> {
         let merging = self.merging.as_ref()?;
         Some(RegionError::Merging { region: self.region.region_id(), into: RegionId(merging.target.id) })
@@ -160,7 +164,9 @@ impl Replica {
         changes.push(Change::RolledBack(region));
     }
 
-    /// Takes over a frozen source: its record and its own change in this batch, with everything that belongs to them.
+    /// Merges the frozen `source` into this region. The records and marks of both regions change in one batch, so that
+    /// a crash cannot leave the source's range with two owners or none. Returns the region error if the entry is
+    /// rejected.
     pub(super) fn commit_merge(
         &mut self,
         epoch: RegionEpoch,

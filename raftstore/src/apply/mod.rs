@@ -2,8 +2,9 @@
 //! mutations and the new applied index to one write batch. The caller writes the batch, notifies the waiters, and then
 //! reports to the raft loop.
 //!
-//! Invariant: the data and the applied index are written in the same batch. After a crash, the stored applied index may
-//! still be behind the data, but only by plain writes. Applying those writes again in order produces the same state.
+//! Invariant: the data and the applied index are written in the same batch. The engine may persist applied indexes
+//! later than the data (`engine/src/deferred.rs`), so a crash can leave the stored index behind. The entries in between
+//! are then only data writes, never metadata changes, and applying them again in order produces the same state.
 
 mod action;
 mod change;
@@ -67,7 +68,7 @@ pub enum ApplyTask {
     MakeSnapshot(RegionId),
     /// Apply a snapshot to a replica. The region record already refers to the snapshot.
     Snapshot(Arc<Region>, Arrival),
-    /// Discard an import that is no longer needed.
+    /// Delete an import (the files of a received snapshot) that is no longer needed.
     Discard(String),
     /// Resume a merge that was waiting for the source peer to be frozen.
     PeerFrozen {
@@ -106,7 +107,8 @@ pub struct Applied {
     pub term: u64,
     /// The size in memory of the applied entries, which is now freed.
     pub bytes: usize,
-    /// The index of the last of these entries that wrote data, or 0.
+    /// An index at or after the last of these entries that wrote data, or 0 if no entry wrote data. A snapshot, and a
+    /// task that stops to wait for a merge, report `index`.
     pub written_index: u64,
     /// The changes to the replica's metadata, such as splits, in order.
     pub changes: Vec<Change>,
@@ -130,11 +132,11 @@ pub struct ApplyContext {
     pub action: Option<Action>,
 }
 
-/// Additional work that is tied to the write of a batch. It is stored in [`Outcomes`] because external code builds
-/// [`ApplyContext`] from its public fields, so no field can be added there.
+/// Additional work that is tied to the write of a batch. The hooks belong in [`ApplyContext`], but are stored in its
+/// [`Outcomes`]: other crates can build that struct from its public fields, so a new field would break the API.
 #[derive(Debug, Default)]
 pub(crate) struct BatchHooks {
-    /// Positions in the batch at which [`ApplyContext::write`] takes a view, in order.
+    /// The consistency checks in the batch, in order. [`ApplyContext::write`] takes a view at the position of each.
     digests: Vec<DueDigest>,
     /// The observers that get the batch once it is written.
     observers: Option<Observers>,
@@ -181,7 +183,7 @@ struct Replica {
     parked: Option<merge::Parked>,
     /// Bytes and records written since the last report.
     written: RegionSize,
-    /// The region's entry in `marks_table`.
+    /// The region's restore and standby marks, cached from `marks_table`.
     marks: Arc<MarksRecord>,
     marks_table: MarksTable,
 }
@@ -199,7 +201,7 @@ impl Applier {
         }
     }
 
-    /// Makes the applier use the store's shared table of marks.
+    /// Makes the applier use the store's shared table of restore and standby marks.
     pub(crate) fn with_marks(self, marks: MarksTable) -> Self {
         Self { marks, ..self }
     }
@@ -246,7 +248,7 @@ impl Applier {
                 self.replicas.remove(&id);
                 self.marks.remove(id);
                 self.digests.remove_result(id, &mut context.batch);
-                // Entries that were applied after the removal began may have written these records again.
+                // Entries that were applied after the removal began may have rewritten these records, so delete them.
                 context.batch.delete(Cf::Raft, &raft_keys::apply_state_key(id.0));
                 context.batch.delete(Cf::Raft, &raft_keys::marks_key(id.0));
                 context.action = (record.liveness == Liveness::Removing).then_some(Action::Clear(record));
@@ -387,8 +389,8 @@ impl Replica {
         Ok(refused)
     }
 
-    /// Handles a consistency check entry, after [`Replica::apply`]. The batch is split after a `Digest` entry, so the
-    /// applied index is also written at that position.
+    /// Handles a consistency check entry, after [`Replica::apply`]. The batch is written in parts, so that a view can
+    /// be taken right after a `Digest` entry. The applied index is added here so that it matches the data of that part.
     fn apply_digest(&self, entry: &Entry, digests: &Digests, context: &mut ApplyContext) {
         if entry.get_entry_type() == EntryType::EntryNormal
             && let Some(decoded) = DigestEntry::decode(&entry.data)

@@ -1,10 +1,12 @@
-//! Observers of applied writes, for the change feed. An observer gets what its region applies to locks, commit records
-//! and marks, in log order, after the engine has it.
+//! Observers of applied writes, for the change feed. An observer receives its region's changes to locks, commit records
+//! and `Cf::Raft` records, in log order, after the changes are written to the engine.
 //!
-//! Applying never waits for an observer: one that lags too far is closed, and so are those that have lagged longest
-//! when the store has queued too much. Without observers a batch costs one atomic load. Who is observing is looked up
-//! after the batch is written, so a batch is either in a view taken after [`Raftstore::observe`] returns, or is
-//! delivered, or both.
+//! Apply never waits for an observer. An observer is closed if its own queue exceeds its limit. If all queues together
+//! exceed the store's limit, the observers with the oldest batches are closed. Without observers, a batch costs one
+//! atomic load.
+//!
+//! A new observer misses no batch, because observers are looked up after the batch is written. Every batch is in a view
+//! taken after [`Raftstore::observe`] returns, or is delivered to the observer, or both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -20,23 +22,24 @@ use super::{Applied, ApplyContext, Change};
 use crate::Raftstore;
 use crate::records::ApplyRecord;
 
-/// Most bytes queued for all observers of a store together.
+/// The maximum number of bytes queued for all observers of a store together.
 const STORE_BYTES_MAX: usize = 256 << 20;
-/// Memory of a queued batch besides its operations.
+/// The estimated memory that a queued batch uses in addition to its operations.
 const OVERHEAD_BYTES: usize = 128;
 
-/// Planted bug: an observer is not told that its batches were dropped for the limit of the store.
+/// A failpoint that injects a bug for tests to detect: an observer is not told that its batches were dropped to keep
+/// the store within its limit.
 #[doc(hidden)]
 pub const EVICT_OBSERVERS_SILENTLY: &str = "feed: evict observers silently";
 
 /// The effects of consecutive entries of one region.
 #[derive(Debug)]
 pub struct Observed {
-    /// The last of the entries.
+    /// The index of the last entry.
     pub index: u64,
-    /// Their operations on `Cf::Lock`, `Cf::Write` and `Cf::Raft`.
+    /// The entries' operations on `Cf::Lock`, `Cf::Write` and `Cf::Raft`.
     pub batch: WriteBatch,
-    /// One of them split, merged or froze the region.
+    /// Whether one of the entries belongs to a split or a merge, and so may change the region's range.
     pub changes_range: bool,
 }
 
@@ -44,7 +47,7 @@ pub struct Observed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lagged;
 
-/// The observers of a store. Clones share them.
+/// The observers of a store. Clones refer to the same set of observers.
 #[derive(Clone, Debug, Default)]
 pub struct Observers(Arc<Registry>);
 
@@ -52,14 +55,15 @@ pub struct Observers(Arc<Registry>);
 struct Registry {
     count: AtomicUsize,
     queued_bytes: Arc<AtomicUsize>,
-    /// The number of the next batch.
+    /// The sequence number of the next queued batch. `make_room` uses these numbers to find the oldest batches.
     published: AtomicU64,
-    /// How much a memory limit takes away from `STORE_BYTES_MAX`.
+    /// The number of bytes by which the node's memory limit lowers `STORE_BYTES_MAX`.
     withheld_bytes: AtomicUsize,
     queues: Mutex<BTreeMap<RegionId, Vec<Arc<Mutex<Queue>>>>>,
 }
 
-/// A batch, which counts once for the store while any queue has it.
+/// A batch that the queues of one region share. Its size counts once towards the store's limit, until the last queue
+/// releases the batch.
 #[derive(Debug)]
 struct Queued {
     observed: Arc<Observed>,
@@ -76,7 +80,7 @@ struct Queue {
     waker: Option<Waker>,
 }
 
-/// A registration for the batches of one region. Dropping it unregisters.
+/// A subscription to the applied batches of one region. Dropping the observer ends the subscription.
 #[derive(Debug)]
 pub struct Observer {
     registry: Arc<Registry>,
@@ -85,8 +89,9 @@ pub struct Observer {
 }
 
 impl<E: Engine> Raftstore<E> {
-    /// Starts to queue what `region` applies, up to `bytes_max`. Raft snapshots are not observed: the caller checks
-    /// that the peer has been the leader all the time.
+    /// Returns an observer that queues up to `bytes_max` bytes of the batches that `region` applies from now on. The
+    /// data of a Raft snapshot is not delivered. Only followers apply snapshots, so the caller must check that the peer
+    /// has remained the leader.
     pub fn observe(&self, region: RegionId, bytes_max: usize) -> Observer {
         self.delegates().observers().register(region, bytes_max)
     }
@@ -111,7 +116,8 @@ impl<E: Engine> Raftstore<E> {
 }
 
 impl ApplyContext {
-    /// Passes the batch to the observers of its regions, once. The batch must be written.
+    /// Passes the batch to the observers of its regions. Call this only after the batch is written to the engine.
+    /// Further calls do nothing.
     pub fn publish(&mut self) {
         if let Some(observers) = self.outcomes.hooks.observers.take() {
             observers.publish(&self.batch, &self.applied);
@@ -155,7 +161,8 @@ impl Registry {
         STORE_BYTES_MAX - self.withheld_bytes.load(Ordering::Relaxed)
     }
 
-    /// Above the limit, closes the queues with the oldest batches. It frees a quarter, so that it is seldom needed.
+    /// If the store's limit is exceeded, closes the queues with the oldest batches. Usage is reduced to three quarters
+    /// of the limit, so that this scan of all queues is rare.
     fn make_room(&self) {
         let bytes_max = self.bytes_max();
         let exceeds = |bytes: usize| self.queued_bytes.load(Ordering::Relaxed) > bytes;
@@ -173,14 +180,15 @@ impl Registry {
     }
 }
 
-/// The operations of `applied` end with the apply record of its index. A `Digest` entry puts earlier ones.
+/// Whether `op` is the last operation of the entries that `applied` reports, which is the write of their apply record.
+/// The index is compared too, because a `Digest` entry among them writes an earlier apply record.
 fn is_last(op: &WriteOp<'_>, applied: &Applied) -> bool {
     let WriteOp::Put { cf: Cf::Raft, key, value } = op else { return false };
     **key == raft_keys::apply_state_key(applied.region_id.0)
         && ApplyRecord::decode(value).is_some_and(|record| record.applied_index == applied.index)
 }
 
-/// Leaves out large values and raw keys.
+/// Copies the operations that observers need. In particular, large values (`Cf::Default`) and raw keys are left out.
 fn without_values<'a>(ops: impl Iterator<Item = WriteOp<'a>>) -> WriteBatch {
     let mut batch = WriteBatch::new();
     for op in ops {
@@ -213,7 +221,7 @@ impl Queue {
         }
         self.bytes += queued.observed.bytes();
         self.batches.push_back(queued.clone());
-        // An observer that keeps up is not closed for one large batch.
+        // A single batch may exceed the limit, so that one large batch does not close an observer that keeps up.
         if self.batches.len() > 1 && self.bytes > self.bytes_max {
             self.close();
         }
@@ -230,7 +238,7 @@ impl Observer {
     /// The next batch, if one is queued.
     ///
     /// # Errors
-    /// [`Lagged`], from then on.
+    /// [`Lagged`] if batches were dropped. Every later call returns the same error.
     pub fn take(&self) -> Result<Option<Arc<Observed>>, Lagged> {
         let mut queue = self.queue.lock();
         if queue.has_lagged {

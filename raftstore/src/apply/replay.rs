@@ -1,8 +1,9 @@
-//! Applies the rest of a retired replica's log as if it were committed, by the same code as any entry, into one batch.
-//! It stops before a split or merge that is in doubt (`recovery/doubt.rs`).
+//! Replays a log during recovery from quorum loss. The unapplied entries of a replica that the recovery has retired
+//! (taken out of service) are applied into one batch, as if they were committed. The replay stops before a split or
+//! merge that this store cannot prove to be committed (`recovery/doubt.rs`).
 //!
-//! It differs in two ways. The replica's own removal is not executed: it stays a learner. And a merge does not wait
-//! for its source, but brings the source's retired replica up to the entry that froze it.
+//! The replay uses the normal apply code, with two differences. An entry that removes the local peer leaves that peer
+//! as a learner. A merge does not wait for its source to be frozen, but replays the source's log up to `PrepareMerge`.
 
 use std::sync::Arc;
 
@@ -19,29 +20,31 @@ use crate::recovery::doubt::Reached;
 use crate::recovery::{LEAP, unapplied};
 use crate::{RegionExt as _, SafePoint, StoreError};
 
-/// The effects of a log.
+/// The result of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) batch: WriteBatch,
-    /// The regions that exist afterwards, among those that were changed or created.
+    /// The regions that the replay changed or created, except those that it merged into another region.
     pub(crate) regions: Vec<RegionId>,
-    /// The sources of its merges.
+    /// The source of each replayed merge, with the region into which the source was merged.
     pub(crate) merged: Vec<(RegionId, Successor)>,
 }
 
-/// Whether the source of a merge, whose peer on this store is given, may be taken over.
+/// Decides whether a replayed merge may absorb a source, given the source's region id and its peer on this store.
 type MayTake<'a> = &'a dyn Fn(RegionId, PeerId) -> bool;
 
 struct Replay<'a, V> {
     view: &'a V,
     log: &'a dyn RaftLog,
     may_take: MayTake<'a>,
-    /// Holds the replicas that were changed, and a table of marks of its own.
+    /// Holds the replicas that the replay has changed. The applier has its own table of marks, so that the replay does
+    /// not change the store's table.
     applier: Applier,
     done: Replayed,
 }
 
-/// Applies the unapplied entries of `region`, or exactly those up to the index `committed`. Nothing is written.
+/// Replays the unapplied entries of `region`: up to the index `committed` if one is given, or else up to the first
+/// split or merge that may be uncommitted. The effects are returned as a batch, which the caller writes.
 pub(crate) fn replay(
     (view, log): (&impl ReadView, &dyn RaftLog),
     (store, safe_point): (StoreId, SafePoint),
@@ -76,7 +79,8 @@ pub(crate) fn replay(
 }
 
 impl<V: ReadView> Replay<'_, V> {
-    /// The replica as this replay has left it, or else as it is on disk.
+    /// Removes the replica from the applier and returns it, loading it from disk if the replay has not changed it yet.
+    /// Returns `None` if the replica does not exist, was merged or removed, or is applying a snapshot.
     fn take(&mut self, id: RegionId) -> Result<Option<Replica>, StoreError> {
         if !self.applier.replicas.contains_key(&id) {
             let is_merged = self.done.merged.iter().any(|(source, _)| *source == id);
@@ -131,7 +135,7 @@ impl<V: ReadView> Replay<'_, V> {
         Ok(())
     }
 
-    /// Brings the source of a merge up to the entry that froze it. False if the merge must be skipped.
+    /// Replays the log of a merge's source up to its `PrepareMerge` entry. Returns false if the merge must be skipped.
     fn freeze(&mut self, source: &Source) -> Result<bool, StoreError> {
         let id = source.region.region_id();
         let is_ours = self.applier.replicas.contains_key(&id);
@@ -143,7 +147,9 @@ impl<V: ReadView> Replay<'_, V> {
         Ok(is_frozen)
     }
 
-    /// Changes nothing if it returns false.
+    /// Applies the source's entries up to `PrepareMerge`, first from the local log and then from those that
+    /// `CommitMerge` carries. Returns false, and changes nothing, if the local log does not connect to the carried
+    /// entries, or if the replica has passed that entry and is no longer frozen by it.
     fn catch_up(&mut self, replica: &mut Replica, source: &Source) -> Result<bool, StoreError> {
         let applied = replica.record.applied_index;
         if applied >= source.commit {

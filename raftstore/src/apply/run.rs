@@ -1,5 +1,5 @@
-//! The thread of an apply loop. It writes the queued tasks as one batch, and only then notifies the waiters and the
-//! raft loop. The write is not synced, because it can be replayed from the Raft log.
+//! The thread of an apply loop. The loop writes the effects of the queued tasks as one batch, and only then notifies
+//! the waiters and the raft loop. The write is not synced, because the entries can be replayed from the Raft log.
 
 use std::sync::atomic::Ordering;
 
@@ -45,7 +45,8 @@ pub(crate) fn run_apply_loop<E: Engine>(
             }
         }
         shared.unfinished_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        // Decrement last: at zero, the raft loop may apply inline again, and must see everything that was done above.
+        // Decrement `unfinished` last. Once the count is zero, the raft loop may apply entries on its own thread again,
+        // and those entries must follow the write and the reports above.
         shared.unfinished.fetch_sub(taken, Ordering::Release);
     }
     Ok(())

@@ -1,6 +1,7 @@
-//! Applies a write entry unless a restore or standby mark of the region forbids it, and carries the marks through
-//! splits and merges. The leader also checks the marks, but only the apply order determines whether a write comes
-//! before or after the entry that sets a mark.
+//! Applies write entries, subject to the region's marks: the records that close a key range during a restore, or the
+//! whole region in a standby cluster. Splits and merges pass the marks on. The leader checks the marks before it
+//! proposes a write, but they are checked again here, because an earlier entry that sets a mark may have been unapplied
+//! then.
 
 use nokv_engine::failpoint::{self, SPLIT_WITHOUT_MARKS};
 use nokv_engine::{KeyRange, WriteBatch, WriteOp, WriteOps};

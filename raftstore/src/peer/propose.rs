@@ -13,8 +13,9 @@ use crate::request::{Proposal, Waiter};
 use crate::store::Deferral;
 use crate::{MonotonicTime, RegionError, RegionExt};
 
-/// The number of bytes by which a write with an [`Instruction`] may exceed the entry size limit. A restore or a standby
-/// must be able to replay a client's largest write, and adds two range boundaries and a longer key in both records.
+/// The number of bytes by which a write with an [`Instruction`] (a write of a restore or of standby replication) may
+/// exceed the entry size limit. Such a write must be able to carry the largest write of a client, plus two range
+/// boundaries and a longer key in both records of the written value.
 const INSTRUCTION_ROOM_BYTES: usize = 512 << 10;
 
 impl Peer {
@@ -64,8 +65,8 @@ impl Peer {
         Ok(())
     }
 
-    /// Whether the number of uncommitted entries has reached its limit. Proposals that arrive in the meantime are
-    /// batched into one entry, because each entry costs every replica a write, a sync and a message.
+    /// Whether the number of uncommitted entries has reached its limit. Proposals that arrive while the pipeline is
+    /// full are batched into one entry, because each entry costs every replica a write, a sync and a message.
     fn is_pipeline_full(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         self.leads() && log.last_index() - log.committed >= self.round_trip.entries_max(&self.config)
@@ -80,8 +81,9 @@ impl Peer {
         self.leads() && self.raw.raft.raft_log.committed < index
     }
 
-    /// The index of the last uncommitted entry, if its commit needs a follower and the round-trip time is short enough
-    /// for pacing to delay other writes.
+    /// The index of the uncommitted entry for which the raft loop may hold back later proposals (see
+    /// `store/pacing.rs`). `None` unless this leader's last entry awaits a follower's acknowledgement and the
+    /// round-trip time is short.
     pub(crate) fn paced_index(&self) -> Option<u64> {
         let is_short = self.round_trip.is_short() && self.other_voters().next().is_some();
         Some(self.last_index()).filter(|last| is_short && self.awaits(*last))
@@ -97,8 +99,8 @@ impl Peer {
         self.delegate.set_pipeline_full(self.is_pipeline_full());
     }
 
-    /// Passes the queued proposals to Raft, as entries of about the target size. `observe` must run first: it fails the
-    /// queued proposals if this peer has lost its leadership, so that Raft never forwards a proposal.
+    /// Passes the queued proposals to Raft, as entries of about the target size. Call `observe` first, which fails the
+    /// queued proposals if this peer has lost its leadership. Otherwise, raft-rs would forward them to the new leader.
     pub(super) fn flush_proposals(&mut self, now: MonotonicTime, deferral: &mut Deferral) {
         if !self.has_due_proposals() {
             return;
@@ -136,19 +138,20 @@ impl Peer {
         }
     }
 
-    /// Whether a restore or standby mark of the region may reject the next entry at apply time. Only this term's
-    /// entries are considered: a write computed from a read view follows the apply of all entries of earlier terms.
+    /// Whether the next entry may be rejected at apply time because a restore or a standby role has closed the region
+    /// to writes. That is possible if the region has such a mark, or if an unapplied entry may set one. Entries of
+    /// earlier terms need no check, because they are applied before a write can take its read view in this term.
     fn may_be_marked(&self) -> bool {
         self.proposals.instructed_index > self.apply.index()
             || self.marks.has_seen_restore() && !self.marks.get(self.region_id()).restoring.is_empty()
             || self.marks.standby(self.region_id()).is_some_and(|mark| !mark.is_open())
     }
 
-    /// Proposes an entry, unless some replica may run an older release that cannot apply it. Every normal entry is
-    /// proposed through this function.
+    /// Proposes an entry, unless some replica may run an older release that cannot apply this kind of entry. Every
+    /// entry of type `EntryNormal` is proposed through this function.
     pub(super) fn append(&mut self, data: Vec<u8>) -> Result<(), RegionError> {
         let feature = data.first().copied().and_then(feature_of).expect("every kind of entry has a feature");
-        // The error is temporary: this store may not have learned of a finished upgrade yet.
+        // Return a retryable error, because the upgrade may have finished without this store knowing yet.
         self.cluster_version
             .require(feature)
             .map_err(|disabled| RegionError::ServerIsBusy { reason: disabled.to_string(), backoff_ms: 1_000 })?;
@@ -168,8 +171,8 @@ impl Peer {
             return self.not_leader();
         }
         if self.raw.raft.lead_transferee.is_some() {
-            // Return no leader hint. The transferee would redirect the client back to this peer, and TiKV's clients
-            // follow hints without a backoff.
+            // Return no leader hint. Until the transfer ends, the transferee would redirect the client back to this
+            // peer, and TiKV's clients follow hints without a backoff, so they would loop between the two peers.
             return RegionError::NotLeader { region: self.region_id(), leader: None };
         }
         let reason = format!("region {} has too many uncommitted bytes", self.region.id);

@@ -18,11 +18,12 @@ use crate::ready_batch::ReadyBatch;
 use crate::{MonotonicTime, RegionExt, StoreError};
 
 impl Peer {
-    /// Adds this peer's `Ready` to the batch. The caller may send `first_messages` at any time, but must write and sync
-    /// the log before it calls [`Peer::persisted`].
+    /// Adds this peer's `Ready` to the batch. The caller may send `batch.first_messages` before it writes the log, but
+    /// must write and sync the log before it calls [`Peer::persisted`].
     pub fn collect(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.now = now;
-        // This is needed even if a merge has frozen the peer since the split, because the new regions are active.
+        // After a split, write the commit index even if a merge has frozen this peer since, because the regions that
+        // the split created write to their own logs regardless.
         if self.written.take_split() && !failpoint::is_on(FORGET_COMMIT_BEHIND_SPLIT) {
             self.write_commit(batch);
         }
@@ -56,8 +57,8 @@ impl Peer {
             self.restore(ready.snapshot(), batch);
         }
         let entries = self.apply_task(ready.take_committed_entries());
-        // A leader applies before the log write, because clients wait for the apply. A follower writes and responds
-        // first, because the leader waits only for its response.
+        // A leader applies committed entries before this iteration's log write, because clients wait for the apply. A
+        // follower writes its log and responds first, because the leader waits only for that response.
         let to = if self.leads() { &mut batch.apply_first } else { &mut batch.apply };
         to.extend(entries);
         self.write(&ready, batch)?;
@@ -75,7 +76,8 @@ impl Peer {
             self.post(light.take_messages(), batch, When::Last);
         }
         if let Some(index) = self.incoming.take_restored() {
-            // Raft's log now starts at the snapshot index. Readers of the data still wait for the apply report.
+            // Tell raft-rs that the snapshot is applied, because the log now starts at the snapshot index. The data may
+            // not be in the engine yet, so readers still wait for the apply loop's report.
             self.raw.advance_apply_to(index);
         }
         batch.apply.extend(self.apply_task(light.take_committed_entries()));
@@ -128,9 +130,10 @@ impl Peer {
         Ok(())
     }
 
-    /// Persists the commit index after a split, because the new regions write to their logs from this batch on. A crash
-    /// may lose the applied split but keep those logs, which can be in a separate engine. This region's log alone must
-    /// then show that the split is committed, because there may be no other replica left to report it.
+    /// Persists the commit index after a split, because the new regions write to their logs from this batch on. The
+    /// logs can be in a separate engine, so a crash may keep them but lose the applied split. After the restart, the
+    /// stored commit index makes this peer apply the split again, even if no other replica is left to report the
+    /// commit.
     pub(super) fn write_commit(&mut self, batch: &mut ReadyBatch) {
         let log = &self.raw.raft.raft_log;
         let commit = log.committed.min(log.persisted);
@@ -171,7 +174,7 @@ impl Peer {
             envelope.extra_ctx = self.welcome().unwrap_or_default();
         }
         if is_first_contact(message) {
-            // A store without a replica of the region uses the range to check for overlaps before it creates one.
+            // A store that has no replica of the region checks this range for overlaps before creating the replica.
             envelope.start_key = self.region.start_key.clone();
             envelope.end_key = self.region.end_key.clone();
         }

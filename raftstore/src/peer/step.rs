@@ -58,8 +58,8 @@ impl Peer {
     fn correct_progress(&mut self, follower: u64, is_rejection: bool) {
         let (last_index, leads) = (self.raw.raft.raft_log.last_index(), self.leads());
         let Some(progress) = self.raw.raft.mut_prs().get_mut(follower) else { return };
-        // A delayed rejection moves `next_idx` back to entries that the follower has acknowledged. Those entries may
-        // have been evicted from the cache, and are not read from disk for a follower that has them.
+        // A delayed rejection can move `next_idx` back to entries that the follower has already acknowledged. Undo
+        // that: such entries may have left the cache, and the leader does not read them from disk for this follower.
         progress.next_idx = progress.next_idx.max(progress.matched + 1);
         // An up-to-date follower can be in the probe state if it was briefly unreachable, or if it responded before its
         // snapshot was reported as sent. raft-rs leaves that state only when there is a new entry to send. In an idle
@@ -87,8 +87,9 @@ impl Peer {
         let local_conf_ver = self.newest_epoch().conf_ver;
         let sender_conf_ver = envelope.region_epoch.map_or(0, |epoch| epoch.conf_ver);
         let is_member = self.region.peer(PeerId(from.id)).is_some();
-        // This also covers messages to earlier peers on this store, because a removed sender may know only those. An
-        // uninitialized peer cannot decide: it has no member list, and has its epoch only from other messages.
+        // A sender that is not a member and has an older `conf_ver` was removed. Such a sender may still address an
+        // earlier peer on this store, hence `<=`. An uninitialized peer (one without data) has no member list, so it
+        // cannot tell whether the sender was removed.
         if to.id <= self.me.id && !is_member && sender_conf_ver < local_conf_ver && self.has_data() {
             return Addressed::FromTheDead;
         }
@@ -97,8 +98,8 @@ impl Peer {
             let replaced = to.id > self.me.id && to.store_id == self.me.store_id && sender_conf_ver > local_conf_ver;
             return if replaced && self.has_applied_all() { Addressed::MySuccessor } else { Addressed::Nobody };
         }
-        // An unknown sender may have been added by a membership change that is not applied here yet. Its `conf_ver` is
-        // then newer than the local one.
+        // An unknown sender may have been added by a membership change that is not applied here yet. The sender's
+        // `conf_ver` is then newer than the local one.
         if is_member || sender_conf_ver > self.region.epoch().conf_ver { Addressed::Me } else { Addressed::Nobody }
     }
 
@@ -117,18 +118,18 @@ impl Peer {
         self.senders.note(envelope.from_peer, envelope.region_epoch.unwrap_or_default(), &self.region);
     }
 
-    /// Whether `message` is a vote request that must be ignored, because a leader's lease may still rely on a message
-    /// that this store acknowledged before it restarted.
+    /// Whether `message` is a vote request that must be ignored because this store has just restarted. Before the
+    /// restart, this peer may have extended a leader's lease, and a vote could elect another leader during that lease.
     fn withholds_vote(&self, message: &Message, now: MonotonicTime) -> bool {
         let is_vote_request =
             matches!(message.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         is_vote_request && self.election.withholds_votes(now) && message.context != CAMPAIGN_TRANSFER
     }
 
-    /// Whether `message` is a response from a later term that would make this follower forget its leader. The leader's
-    /// lease relies on the follower not voting for an election timeout. raft-rs enforces this for vote requests, but
-    /// adopts the term of any response, such as the rejection of an old pre-vote. Such a response is dropped. If the
-    /// later term has a leader, that leader will contact this peer.
+    /// Whether `message` is a response from a later term, which would make this follower forget its leader and must
+    /// therefore be dropped. The leader's lease relies on the follower not voting for one election timeout. raft-rs
+    /// refuses votes only while it knows a leader, and forgets the leader on a response from a later term, such as the
+    /// rejection of an old pre-vote. Dropping is safe: if the later term has a leader, that leader contacts this peer.
     fn would_forget_leader(&self, message: &Message) -> bool {
         let raft = &self.raw.raft;
         let is_bound = raft.leader_id != 0 && !self.leads() && raft.election_elapsed < raft.election_timeout();
@@ -149,16 +150,17 @@ impl Peer {
 
 /// Whether the first entry of an append directly follows the message's previous log index.
 ///
-/// With `batch_append`, raft-rs 0.7 adds entries to an append that is not sent yet, and skips the continuity check if
-/// that append is empty. This happens after a follower rejects an empty append. The receiver of such a message would
-/// compute the wrong last index and acknowledge entries that it does not have.
+/// With `batch_append`, raft-rs 0.7 adds entries to an unsent append, and skips the continuity check if that append has
+/// no entries yet. A gap or an overlap can result after a follower rejects an empty append. The receiver of such a
+/// message would compute the wrong last index and acknowledge entries that it does not have.
 pub(super) fn is_continuous(message: &Message) -> bool {
     let first = message.entries.first();
     message.get_msg_type() != MessageType::MsgAppend || first.is_none_or(|first| first.index == message.index + 1)
 }
 
-/// Whether peers send this message type to each other. ReadIndex requests and proposals are never forwarded: a
-/// forwarded ReadIndex could confirm a later read, and a forwarded proposal would have no waiter.
+/// Whether peers send this message type to each other. ReadIndex requests and proposals are never forwarded: with a
+/// delayed or duplicated ReadIndex request, an old response could confirm a later read, and a forwarded proposal would
+/// have no waiter on the leader.
 fn is_peer_message(kind: MessageType) -> bool {
     matches!(
         kind,

@@ -1,5 +1,5 @@
-//! Messages from other stores, looked at by their envelope: for a peer that is here, for one that was removed, or for
-//! one that this store does not have yet and may be given.
+//! Dispatches messages from other stores by their `RaftMessage` envelope. The recipient is an existing peer, a peer
+//! that was removed from this store, or a peer that does not exist yet and that the message may create.
 
 use nokv_proto::metapb::{Peer as Member, RegionEpoch};
 use nokv_proto::raft_serverpb::{ExtraMessageType, RaftMessage};
@@ -52,7 +52,8 @@ impl Store {
         Ok(())
     }
 
-    /// A message for a region that is not here: its peer was removed, or may be created, or will be by a split.
+    /// Handles a message for a region that has no peer in this loop. If the recipient was removed, the sender may get a
+    /// tombstone message. Otherwise, the message creates the peer, or is saved in case a split creates the peer.
     fn message_to_nobody(
         &mut self,
         region: RegionId,
@@ -77,8 +78,8 @@ impl Store {
                 self.outbox.push((store, answer));
                 return Ok(());
             }
-            // It may not know how its group went on, and be as dead as the peer that it wrote to. If it is only behind,
-            // it must not get this answer.
+            // The sender may have been removed too, without learning of it. Respond only if the local tombstone proves
+            // that removal: a tombstone message must never reach a member that merely lags behind.
             if let Some(from) = message.from_peer.filter(|from| tombstone.outlives(PeerId(from.id), shown.conf_ver)) {
                 let epoch = RegionEpoch { conf_ver: tombstone.conf_ver, ..shown };
                 self.outbox.push(tombstone_message(region.0, to, from, epoch));
@@ -86,7 +87,7 @@ impl Store {
             return Ok(());
         }
         if message.message.is_empty() {
-            // It only asks whether the peer is here.
+            // An envelope without a Raft message is only a membership query, and must not create a peer.
             return Ok(());
         }
         let contact = Message::parse_from_carllerche_bytes(&message.message).is_ok_and(|raft| is_first_contact(&raft));
@@ -98,8 +99,8 @@ impl Store {
             return Ok(());
         }
         if self.context.log.bounds(region.0)?.is_some() {
-            // A log without data: the split that created the peer was lost with a crash, and will be applied again. A
-            // peer without data that took this log for its own would count on entries that are not there.
+            // The region has a log but no data: a crash lost the applied split that created the peer, and the split
+            // will be applied again. A peer created now would adopt the log without having the data that precedes it.
             self.keep_early(region, message);
             return Ok(());
         }
@@ -107,7 +108,8 @@ impl Store {
         if peer.addressed(&message) == Addressed::Me { peer.step(&message, now) } else { Ok(()) }
     }
 
-    /// A peer without data comes into being. Its range is admitted.
+    /// Creates an uninitialized peer, which has no data until it receives a snapshot. The caller must have reserved the
+    /// region's key range with `ReadDelegates::admit`.
     pub(super) fn create(&mut self, region: RegionId, me: Member, now: MonotonicTime) -> Result<&mut Peer, StoreError> {
         let peer = Peer::create(&self.context, region, me, now)?;
         self.context.mailboxes.take_early(region);
@@ -115,7 +117,8 @@ impl Store {
         Ok(self.peers.entry(region).or_insert(peer))
     }
 
-    /// Peers without data that nobody writes to any more make room.
+    /// Drops uninitialized peers that have received no message for a long time, and releases the key ranges that they
+    /// reserved, so that other replicas can be created there.
     pub(super) fn drop_forgotten(&mut self) {
         let forgotten: Vec<_> = self.peers.values().filter(|peer| peer.is_forgotten()).map(Peer::region_id).collect();
         for region in forgotten {
@@ -125,14 +128,15 @@ impl Store {
         }
     }
 
-    /// Has the peer of `region` ask `stores` whether it still is a member. It is not woken.
+    /// Makes the peer of `region` ask `stores` whether it is still a member of the region. A hibernated peer is not
+    /// woken.
     pub(crate) fn ask_stores(&mut self, region: RegionId, stores: &[StoreId]) {
         if let Some(peer) = self.peers.get(&region) {
             self.outbox.extend(peer.doubts_to(stores));
         }
     }
 
-    /// Whether a peer of this id was removed from here.
+    /// Whether `peer`, or a later peer of `region`, was removed from this store. Such a peer must not be created again.
     pub(super) fn has_tombstone(&self, region: RegionId, peer: PeerId) -> bool {
         self.context.delegates.tombstone(region).is_some_and(|tombstone| peer <= tombstone.peer)
     }

@@ -31,7 +31,8 @@ use crate::{Clock, MonotonicTime, RegionError, StoreError};
 
 /// The peers of one raft loop.
 ///
-/// Invariant: a peer with pending work is in `dirty`, unless that work is a proposal that waits in `pacing`.
+/// Invariant: every peer with pending work is in `dirty`, the set that the next `collect` visits. The exception is a
+/// peer whose new proposals `pacing` holds back until the loop's previous proposals are committed.
 #[derive(Debug)]
 pub struct Store {
     context: PeerContext,
@@ -44,15 +45,16 @@ pub struct Store {
     pacing: pacing::Pacing,
     /// Apply tasks for the next ready batch, such as registering a new replica or discarding an unused import.
     tasks: Vec<ApplyTask>,
-    /// Messages for the next ready batch that are not part of a `Ready`, such as responses to removed peers.
+    /// Outgoing messages that raft-rs did not generate, such as responses to removed peers. The next `collect` adds
+    /// them to the messages that are sent before the log write.
     outbox: Vec<(StoreId, RaftMessage)>,
     liveness: liveness::Liveness,
     turns: snapshots::SnapshotTurns,
-    /// The number of peers that were active at the last tick.
+    /// The number of peers that were not hibernated at the last tick.
     active: usize,
-    /// The pressure on the total log size, as computed at the last tick.
+    /// The sizes above which logs must be compacted to keep the store within its limit, as of the last tick.
     log_pressure: LogPressure,
-    /// The unfinished recovery jobs. The lock is never contended. It only makes the store `Sync`.
+    /// The unfinished recovery jobs. Only this loop uses them: the mutex exists only to make `Store` `Sync`.
     jobs: parking_lot::Mutex<Vec<Job>>,
 }
 
@@ -139,8 +141,9 @@ impl Store {
         self.drop_forgotten();
     }
 
-    /// Expires all leases if the wall clock has jumped relative to the monotonic clock since the last call. The machine
-    /// may have been paused without the monotonic clock advancing.
+    /// Expires all leases if the wall clock has jumped relative to the monotonic clock since the last call. Such a jump
+    /// may mean that the machine was paused and its monotonic clock stood still, so the leases may have run out
+    /// unnoticed.
     pub fn compare_clocks(&mut self, clock: &dyn Clock, now: MonotonicTime) {
         let mut lead = clock.wall_lead();
         if !self.context.wall_lead.is_still(lead) {
@@ -168,7 +171,7 @@ impl Store {
                 }
             },
             StoreMessage::RenewLease(region) => self.wake(region).into_iter().for_each(Peer::renew_lease),
-            // This does not wake a hibernated peer: in a hibernated region, every peer knows the commit index.
+            // A hibernated peer need not be woken, because all peers of a hibernated region know the commit index.
             StoreMessage::BroadcastCommit(region) => {
                 self.mark_dirty(region).into_iter().for_each(Peer::broadcast_commit);
             }
@@ -285,8 +288,8 @@ impl Store {
         Ok(())
     }
 
-    /// Freezes the peer, destroys it, or restores its pending snapshot, if one of these is due. Returns the region of
-    /// the restored snapshot.
+    /// Performs the step that is due for the peer, if any: freezing it as the source of a merge, destroying it, or
+    /// restoring its pending snapshot. If a snapshot is restored, returns the snapshot's region id and version.
     fn advance_changes(&mut self, region: RegionId, batch: &mut ReadyBatch) -> Result<Option<Successor>, StoreError> {
         self.freeze_if_due(region);
         let Some(peer) = self.peers.get_mut(&region) else { return Ok(None) };

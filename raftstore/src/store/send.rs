@@ -1,5 +1,5 @@
-//! Sends Raft messages and reports send failures to the peers. A leader probes an unreachable follower until it
-//! responds, and sends less to a follower whose send queue is full.
+//! Sends Raft messages and reports send failures to the local peers. A leader then probes an unreachable follower until
+//! the follower responds, and sends less to a follower whose send queue is full.
 
 use std::collections::BTreeSet;
 

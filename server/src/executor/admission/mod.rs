@@ -115,8 +115,9 @@ impl<E: Engine> Executor<E> {
         Ok(admitted)
     }
 
-    /// Admits every write of a client, raw or transactional. A new check for all writes belongs here, or in `rules.rs`
-    /// if it depends on the region's state. A write that `adds_data` also needs free disk space and memory.
+    /// Admits every write of a client: transactional commands, raw writes and range deletions. A new check for all
+    /// writes belongs here, or in `rules.rs` if it depends on the region's state. A write that `adds_data` also needs
+    /// free disk space and memory. Garbage collection, restores and replication are admitted in `steps.rs` instead.
     pub(super) async fn admit_write<'k>(
         &self,
         context: &RequestContext,
@@ -203,8 +204,11 @@ impl<E: Engine> Executor<E> {
         self.admit(context, []).err().map_or(rejection, Rejection::from)
     }
 
-    /// Proposes `batch` immediately. The returned future wakes the Raft loop, and resolves when the batch is applied or
-    /// its outcome is unknown. `held` is dropped at that time, even if the future was dropped earlier.
+    /// Queues `batch` for the Raft loop before it returns. The loop is woken when the returned future is first polled
+    /// or dropped, so that the caller can let further proposals join the same log entry.
+    ///
+    /// The future resolves when the batch is applied or its outcome is unknown. `held` is dropped at that time, even if
+    /// the future was dropped earlier.
     pub(super) fn propose(
         &self,
         permit: &Permit,

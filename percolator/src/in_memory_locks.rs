@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   read at V:  max_ts := max(max_ts, V) ─▶ wait for in-memory locks with min_commit_ts ≤ V ─▶ take view ─▶ read
-//!   prewrite:   take view ─▶ lock in memory, choose min_commit_ts > max_ts ─▶ check ─▶ replicate ─▶ unlock
+//!   prewrite:   lock in memory ─▶ take view ─▶ choose min_commit_ts > max_ts ─▶ check ─▶ replicate ─▶ unlock
 //! ```
 //!
 //! A reader that arrives before the lock has already raised `max_ts`, so `min_commit_ts` is above its read timestamp. A

@@ -1,5 +1,5 @@
 //! Admission decides whether a region serves a request. A command takes read views and builds proposals only through
-//! this module, and must name its [`Access`] to do so. A command therefore cannot omit a check.
+//! this module, and must name its [`Access`] to do so. A command therefore cannot omit a rule of `rules.rs`.
 //!
 //! ```text
 //!   routing ──► check_before_view ──► view ──► check_after_view ──► command ──► Permit ──► propose
@@ -117,7 +117,10 @@ impl<E: Engine> Executor<E> {
 
     /// Admits every write of a client: transactional commands, raw writes and range deletions. A new check for all
     /// writes belongs here, or in `rules.rs` if it depends on the region's state. A write that `adds_data` also needs
-    /// free disk space and memory. Garbage collection, restores and replication are admitted in `steps.rs` instead.
+    /// free disk space and memory.
+    ///
+    /// One request may be admitted several times, and a range deletion passes only its first key. Garbage collection,
+    /// restores and replication do not call this function; they pass the rules when they take their view.
     pub(super) async fn admit_write<'k>(
         &self,
         context: &RequestContext,

@@ -27,8 +27,8 @@ use parking_lot::Mutex;
 
 use super::range_latches::Pass;
 
-/// A write that exceeds one of these limits (keys, bytes, queue length) keeps its latches until it is applied. Each
-/// command reads all pending writes of its keys, and the limits bound that work.
+/// A write that exceeds `KEYS_MAX`, `BATCH_BYTES_MAX` or `QUEUE_MAX` keeps its latches until it is applied. Each
+/// command reads all pending writes of its keys, and these limits bound that work.
 pub(super) const KEYS_MAX: usize = 16;
 const BATCH_BYTES_MAX: usize = 32 << 10;
 pub(super) const QUEUE_MAX: usize = 256;
@@ -51,7 +51,7 @@ struct Queue {
 #[derive(Debug)]
 pub(super) struct PendingWrite {
     leadership: Leadership,
-    /// Empty if the write keeps its latches.
+    /// The write's effects. Empty if the write keeps its latches, because no other command can read the write then.
     pub(super) batch: WriteBatch,
     progress: Mutex<Progress>,
 }
@@ -120,7 +120,8 @@ impl PendingWrites {
             && predecessors.by_key.iter().all(|(_, writes)| writes.len() < QUEUE_MAX)
             && !batch.ops().flatten().any(|op| matches!(op, WriteOp::DeleteRange { .. }));
         if !is_small {
-            // No command reads a large write here, but the write must dequeue older writes when it is applied.
+            // A large write keeps its latches, so no command reads it from a queue. It still joins the queues that
+            // exist, so that it removes the older writes from them when it is applied.
             keys = predecessors.by_key.iter().map(|(key, _)| key.clone()).collect();
         }
         keys.sort_unstable();
@@ -163,7 +164,8 @@ impl Predecessors {
         self.by_key.is_empty()
     }
 
-    /// True if a command may be decided on these writes together with a view taken under `leadership`.
+    /// True if a command may read these writes on top of a view taken under `leadership`. No write in their queues may
+    /// have failed, and all must have been proposed under the same term and key range as the view.
     pub(super) fn continue_under(&self, leadership: Leadership) -> bool {
         !self.is_broken && self.newest().all(|write| write.leadership == leadership)
     }
@@ -188,7 +190,8 @@ impl Predecessors {
 }
 
 impl Place {
-    /// Blocks range deletions until the write has left its queues. A queued write would hide the deletion of its keys.
+    /// Keeps `pass`, which blocks range deletions, until the write has left its queues. Otherwise a command could read
+    /// a deleted key from the queued write.
     pub(super) fn holding(mut self, pass: Pass) -> Self {
         self.pass = Some(pass);
         self

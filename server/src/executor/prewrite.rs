@@ -1,8 +1,9 @@
 //! Prewrites. In two-phase commit the client allocates the commit timestamp later. In one-phase commit and async commit
 //! the store chooses it, or falls back to two-phase commit if the oracle is unavailable.
 //!
-//! A fallback returns no timestamp. Clients that handle it set `max_commit_ts`. client-rust does not, and would read
-//! the fallback as a commit at timestamp 0, so such a request gets an error and writes nothing.
+//! After a fallback, the response has no commit timestamp. Clients that support the fallback set `max_commit_ts`.
+//! client-rust does not set that field, and would take the response for a commit at timestamp 0. So a request without
+//! `max_commit_ts` gets an error instead of a fallback, and writes nothing.
 
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER};
 use nokv_engine::{Engine, ReadView};
@@ -32,7 +33,7 @@ pub(crate) struct PrewriteTerms {
 
 impl<E: Engine> Authorized<'_, E> {
     /// Runs a prewrite. If the store chooses the commit timestamp, it chooses at most `max_commit_ts`, or falls back to
-    /// two-phase commit. Zero means that there is no limit and no fallback.
+    /// two-phase commit. A `max_commit_ts` of zero means that there is no limit and no fallback.
     ///
     /// # Errors
     /// As [`Authorized::write`], and [`ExecuteError::ClockUnknown`].
@@ -46,7 +47,8 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(self.prewrite_with(context, command, &terms).await?.0)
     }
 
-    /// Runs a prewrite. A two-phase `Mutate` also gets the lowest timestamp at which it may commit, if that is known.
+    /// Runs a prewrite. The second result is the lowest timestamp at which the transaction may commit, if that is
+    /// known. It is returned only for a two-phase `Mutate`, whose caller has named its commit timestamp in advance.
     pub(crate) async fn prewrite_with(
         &self,
         context: &RequestContext,
@@ -60,7 +62,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let store_chooses = match command.commit_by {
             CommitBy::TwoPhases => false,
-            // Without a lock, only the client would learn of the chosen timestamp or of a fallback.
+            // A request that only checks keys writes no lock. Lock resolution could not learn of a timestamp or a
+            // fallback that the store chose for such a request, so the store chooses nothing.
             CommitBy::Async { .. } => !command.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS),
             CommitBy::OnePhase => true,
         };
@@ -78,8 +81,9 @@ impl<E: Engine> Authorized<'_, E> {
         Ok((reply, Box::pin(self.min_commit_ts(context, &keys, command.start_ts)).await?))
     }
 
-    /// Runs a one-phase or async prewrite. A blind write waits in the queue of a conflicting pessimistic lock. Such a
-    /// lock passes from one waiter to the next, so a retry by the client would never find the key free.
+    /// Runs a one-phase or async prewrite. A blind write (one that has read nothing) joins the wait queue of a
+    /// conflicting pessimistic lock. Such a lock passes directly from one waiter to the next, so a client that only
+    /// retried might never find the key free.
     async fn prewrite_choosing(
         &self,
         context: &RequestContext,
@@ -120,7 +124,7 @@ struct TwoPhase<'a> {
 }
 
 impl TwoPhase<'_> {
-    /// True if the locks store the timestamp up to which their region was copied.
+    /// True if the new locks record how far change feeds, backups and standbys have read the region; see `floors.rs`.
     fn stores_copied_ts<E: Engine>(&self, executor: &Executor<E>) -> bool {
         executor.commit_order.is_cluster_ts(self.command.start_ts)
             && executor.raftstore.cluster_version().get().enables(Feature::CopiedTs)
@@ -150,7 +154,8 @@ impl Plan for TwoPhase<'_> {
         let mut options = PrewriteOptions::new(order.known_records(basis.leader_ts), self.constraints);
         options.copied_ts = copied.as_deref().copied().filter(|ts| *ts > command.start_ts).unwrap_or_default();
         let outcome = executor.checked(command.execute_with(&basis.view, options))?;
-        // The new locks would lack the timestamp up to which earlier leaders may have copied the region.
+        // The new locks must record how far change feeds, backups and standbys have read the region. Without a
+        // timestamp from placement, that is unknown for earlier leaders.
         if copied.is_some() && earlier.is_none() && !outcome.batch.is_empty() && command.changed_keys().next().is_some()
         {
             return Err(Rejection::PlacementUnreachable);
@@ -211,7 +216,7 @@ impl Plan for Choosing<'_> {
         }
         let outcome = executor.checked(command.execute_with(&basis.view, options))?;
         let chosen_ts = match chosen {
-            // The timestamp that an earlier attempt has chosen may still be in the future.
+            // A retry reports the timestamp of its first attempt, and must also wait until the oracle has passed it.
             _ if outcome.batch.is_empty() => outcome.reply.min_commit_ts.max(outcome.reply.commit_ts),
             None if max_commit_ts.is_zero() => {
                 return Err(ExecuteError::ClockUnknown { region: basis.leadership.region }.into());

@@ -40,7 +40,8 @@ pub(super) struct RangeLatches {
 pub(super) struct Latched {
     lower: Bytes,
     upper: Bytes,
-    /// Locked until the latch is dropped. Unlike a `watch`, it wakes waiters in order, so simulations are repeatable.
+    /// Write-locked until the latch is dropped. An `RwLock` wakes its waiters in order, and a `watch` channel does not,
+    /// so this choice keeps simulations repeatable.
     released: Arc<RwLock<()>>,
 }
 
@@ -99,7 +100,8 @@ impl RangeLatches {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Acquires a pass. Waits for the deletion of each range for which `has_keys` is true.
+    /// Acquires a [`Pass`], which holds off new range deletions in `region`. First waits for each running deletion for
+    /// whose range `has_keys` is true.
     pub(super) async fn pass_ranges(
         &self,
         region: RegionId,

@@ -49,7 +49,7 @@ struct Scanning<V> {
     view: RegionView<V>,
     /// The part that remains to be read.
     rest: RegionScan,
-    /// The range to read next, if the scan skips a range of hidden keys.
+    /// The range after NoKV's reserved keys, if the scan skips those keys and has yet to continue beyond them.
     then: Option<(Bytes, Bytes)>,
     step_bytes: usize,
     pairs: Vec<Pair>,
@@ -179,7 +179,7 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(Ok(pairs))
     }
 
-    /// Reads the region's part of a range. A foreign client does not see NoKV's reserved keys; see `own_keys.rs`.
+    /// Reads the region's part of a range. Only NoKV's Rust client sees NoKV's reserved keys; see `own_keys.rs`.
     pub(crate) async fn read_range(
         &self,
         context: &RequestContext,
@@ -211,7 +211,7 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl<E: Engine> Executor<E> {
-    /// The memory account of a new response.
+    /// Creates the tracker that counts a new response's memory against the limits.
     pub(super) fn response_memory(&self) -> Growing {
         Growing::new(self.options.answer_bytes_max).small_if(self.is_memory_short())
     }

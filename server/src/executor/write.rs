@@ -54,7 +54,8 @@ pub(super) struct Basis<E: Engine> {
 /// The result of [`Plan::decide`].
 pub(super) struct Decision<P: Plan + ?Sized> {
     pub(super) outcome: Outcome<ReplyOf<P>>,
-    /// The command's in-memory locks, and the copied timestamp in its locks. Both are held until the batch is applied.
+    /// Guards that are held until the batch is applied: the command's in-memory locks, and the result of `hold_copies`,
+    /// which keeps change feeds, backups and standbys from advancing past the new locks.
     pub(super) held: (Option<InMemoryLockGuard>, Option<Arc<Timestamp>>),
     /// The commit timestamp that the store has chosen, or zero. The response waits until the oracle has passed it.
     pub(super) chosen_ts: Timestamp,
@@ -115,7 +116,7 @@ impl<E: Engine> Authorized<'_, E> {
         } else {
             let keys = command.keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
             let place = self.pending_writes.enter(keys, &batch, leadership, &pending).holding(pass);
-            // A write that is too large to be read as a pending write keeps its latches until it is applied.
+            // Later commands cannot read a large write from the queues, so it keeps its latches until it is applied.
             let (kept, released) = if place.keeps_latches() { (Some(latches), None) } else { (None, Some(latches)) };
             let handover = if kept.is_some() { handover.without_next() } else { handover };
             let applied = self.propose(&permit, batch, Box::new((held, kept, charge)), Some(Box::new(place)));
@@ -149,7 +150,8 @@ impl<E: Engine> Authorized<'_, E> {
                     break (pending, view, permit);
                 }
                 drop(view);
-                // The latches keep new pending writes out, so the next iteration finds none.
+                // The pending writes follow a failed write, or belong to another term or key range. Wait for them. The
+                // latches keep new pending writes out, so the next iteration finds none.
                 self.wait_for_keys(pending.outcome().boxed()).await?;
             };
             let leadership = Leadership::of(&view);
@@ -167,8 +169,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
     }
 
-    /// Decides a command, and applies the checks that depend on the decision. Only new effects are checked, so a retry
-    /// always learns the result of its first attempt.
+    /// Decides a command, and applies the checks that depend on the decision. A command that writes nothing skips those
+    /// checks, so that a retry always learns the result of its first attempt.
     fn decide<P: Plan>(
         &self,
         context: &RequestContext,
@@ -202,7 +204,8 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(decision)
     }
 
-    /// Confirms the reply of a command without effects: the pending writes that the command has read must be applied.
+    /// For a command that writes nothing, waits until the pending writes that it has read are applied. Fails if one of
+    /// those writes fails, because the reply may depend on that write.
     async fn confirm_reply(
         &self,
         context: &RequestContext,
@@ -236,9 +239,9 @@ impl<E: Engine> Executor<E> {
     }
 }
 
-/// The reply that rejects a command because it would change a lock that names a key which the caller may not write. The
-/// service treats that lock like any other conflicting lock, and hides it. The command's latches must be held, so that
-/// no prewrite adds a lock after this check.
+/// Returns a rejection if the command would change a *foreign* lock: a lock whose primary or secondaries include a key
+/// that the caller may not write. The reply reports the lock as a conflict, and the service hides the lock from the
+/// caller. The command's latches must be held, so that no prewrite adds a lock after this check.
 pub(super) fn reject_foreign_lock<C: WriteCommand>(
     writable: WritableKeys,
     view: &impl ReadView,

@@ -42,7 +42,7 @@ pub(super) struct Router<E: Engine> {
     pub(super) recipient: Arc<RecipientCheck<E>>,
     /// Checks the caller's permission for each call.
     pub(super) admission: Arc<Admission>,
-    /// Set if only a client that declares itself counts as NoKV's own.
+    /// Set by `--no-old-clients`. A caller then counts as NoKV's Rust client only if it sends that client's headers.
     pub(super) no_old_clients: Option<NoOldClients>,
 }
 
@@ -63,7 +63,8 @@ impl<E: Engine> Clone for Router<E> {
 impl<E: Engine> Router<E> {
     /// Checks that the sender may make this call, and attaches its scope to the request.
     fn admit(&self, request: &mut Request<Body>, connection: &Connection) -> Result<(), Status> {
-        // This check comes first, because a caller would not retry a permission error from the wrong cluster.
+        // Check first that the request is meant for this cluster. A caller that has reached another cluster would
+        // otherwise get a permission error, which it does not retry.
         self.recipient.check(request.headers())?;
         if let Some(peer) = connection.peer() {
             request.extensions_mut().insert(peer.clone());
@@ -114,9 +115,9 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     }
 }
 
-/// True if the request may come from any version of NoKV's own client. That client requests less data when the store
-/// rejects a response as too large, but its stream breaks if such a response arrives. The client sends no user agent
-/// with unary calls, and tonic's user agent with streams.
+/// True if the caller may be NoKV's Rust client, of any release, which must not get large responses. A large response
+/// would break its stream, whereas a rejection makes the client request less data. The client is recognized by its user
+/// agent: none on unary calls, and tonic's on streams.
 fn takes_small_only(request: &Request<Body>) -> bool {
     request.headers().get(USER_AGENT).is_none_or(|agent| {
         agent.as_bytes().starts_with(b"tonic/") && request.uri().path() == "/tikvpb.Tikv/BatchCommands"
@@ -128,7 +129,7 @@ pub(super) struct Responding(Within<BoxFuture<'static, Result<Response<Body>, In
 
 impl Responding {
     fn refusal(connection: Option<Arc<Connection>>, request: &Request<Body>, status: Status) -> Self {
-        // Some clients retry immediately, however often they exceed a limit.
+        // Delay a rejection for an exceeded limit, because some clients retry without a backoff.
         let wait = if status.code() == Code::ResourceExhausted { REFUSED_AFTER } else { Duration::ZERO };
         let refused = refused(request, status);
         let later = async move {

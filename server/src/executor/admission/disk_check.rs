@@ -1,5 +1,6 @@
-//! Tracks whether this process runs on an old copy of its disk. Only placement can tell; see `pd_client/receipt.rs`.
-//! The first requests wait for placement's response. Without a response, only requests that need no placement run.
+//! The disk check detects a store that was started from an old copy of its disk, such as a volume snapshot. Only
+//! placement can tell; see `pd_client/receipt.rs`. The first requests wait for placement's response. If placement does
+//! not respond, the store serves only the requests that do not depend on placement.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,9 +60,10 @@ impl From<Hold> for RegionError {
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
     is_accepted: AtomicBool,
-    /// The standby mark that the regions should have, if the store has ever had an old disk.
+    /// The standby mark (replication role) that placement expects of the regions. Set only if the store has ever run on
+    /// an old disk, because only then can a region have lost its mark.
     pub(super) mark: watch::Sender<Option<StandbyMark>>,
-    /// False if `mark` is `None`, so that requests on other stores do not take its lock.
+    /// True if `mark` is set. Requests test this flag first, so that they normally avoid the lock of `mark`.
     has_mark: AtomicBool,
     /// Ignored while `is_accepted` is set.
     hold: Mutex<Option<Hold>>,
@@ -79,7 +81,7 @@ impl DiskCheck {
         check
     }
 
-    /// Accepts the disk. `mark` is the standby mark that its regions may have lost.
+    /// Records that placement has accepted the disk. `mark` is the new value of the field `mark`.
     pub(crate) fn conclude(&self, mark: Option<StandbyMark>) {
         self.mark.send_if_modified(|known| std::mem::replace(known, mark) != mark);
         self.has_mark.store(mark.is_some(), Ordering::Release);
@@ -100,7 +102,8 @@ impl DiskCheck {
         self.is_accepted.load(Ordering::Acquire) || failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
-    /// The status of the disk, and the mark that a region with `mark` would have if its disk were current.
+    /// Returns the status of the disk, and the standby mark that a region has lost with an old disk, if any. `mark` is
+    /// the region's current standby mark.
     pub(super) fn status(&self, mark: &StandbyMark) -> (DiskStatus, Option<StandbyMark>) {
         let status = match self.has_passed() {
             true => DiskStatus::Accepted,
@@ -110,13 +113,13 @@ impl DiskCheck {
         (status, due.filter(|due| mark.epoch < due.epoch && mark.state != due.state))
     }
 
-    /// Fails if the store is held.
+    /// Fails if a [`Hold`] stops the store from serving.
     pub(crate) fn admit(&self) -> Result<(), RegionError> {
         let hold = if self.has_passed() { None } else { *self.hold.lock() };
         hold.map_or(Ok(()), |hold| Err(hold.into()))
     }
 
-    /// The error of a hold that applies to all stores of the cluster.
+    /// The error to return if placement runs on old disks, which stops all stores of the cluster from serving.
     pub(super) fn cluster_hold(&self) -> Option<RegionError> {
         self.admit().err().filter(|_| *self.hold.lock() == Some(Hold::OldPlacement))
     }

@@ -32,9 +32,9 @@ impl<E: Engine> Executor<E> {
         if let Err(error) = self.admit_read(context, &mut read.clone()).await? {
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
-        // A range deletion below `version` may not be applied yet. The backup would keep the deleted keys, and a
-        // restore would ignore the deletion in the log as older than the backup. This check finds every such deletion,
-        // because a deletion is registered before it allocates its timestamp.
+        // A range deletion below `version` may not be applied yet. The backup would then contain the deleted keys. A
+        // restore would keep them, because it skips the entries of the log backup that are older than the backup. This
+        // check misses no such deletion, because a deletion registers before it allocates its timestamp.
         if self.resolved.is_changing_history(context.region_id) {
             let reason = "a range is being deleted or restored".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 100 }.into());
@@ -66,7 +66,8 @@ impl<E: Engine> Executor<E> {
         Ok(check_at_least(version, self.oldest_readable(&view, version)?).map(|()| view))
     }
 
-    /// The `class` of the first span of `range`, and the key up to which all spans have that class.
+    /// Applies `class` to the spans of `range`, which are the parts that differ in their restores and range deletions.
+    /// Returns the class of the first span, and the key at which the class first changes or `range` ends.
     pub(crate) fn leading_spans<T: Default + PartialEq>(
         view: &RegionView<E::View>,
         range: KeyRange<'_>,

@@ -1,5 +1,6 @@
-//! Rejects requests from an earlier history (timeline) of the cluster: requests whose keys contain an id that was
-//! looked up in that history, and transactions that began before a loss of data. See `docs/design/histories.md`.
+//! Rejects requests that depend on data which the cluster has lost. A *history* is a period in which the cluster has
+//! lost no commit, like a timeline in PostgreSQL. See `docs/design/histories.md`. A request is rejected if its keys
+//! contain an id that the client looked up in an earlier history, or if its transaction began before a loss of data.
 //!
 //! Every timestamp from placement carries the current history, so most requests need no call to placement.
 
@@ -24,7 +25,7 @@ const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 pub(super) struct KnownHistory {
     /// The list of histories that placement returned last; `None` in a cluster without placement.
     lineage: Option<Mutex<Lineage>>,
-    /// The highest standby mark epoch for which this store has confirmed the history by allocating a timestamp.
+    /// The highest epoch of a standby mark (not a `RegionEpoch`) under which `check_history` has called placement.
     checked_epoch: AtomicU64,
 }
 
@@ -34,15 +35,16 @@ impl KnownHistory {
     }
 }
 
-/// The last timestamp whose commits `history` has inherited. In a disk copy of a running cluster, the oracle's stored
-/// upper bound is ahead of the data, but the receipt counter is not.
+/// The timestamp up to which `history` has all commits of the previous history. After an election, `branch_ts` is the
+/// oracle's stored upper bound, which is ahead of the data if the disks were copied from a running cluster. `receipts`,
+/// a timestamp that placement raises with each of its writes, is not ahead, so the lower of the two counts.
 fn kept_up_to(history: &History) -> u64 {
     if history.cause() == Cause::Election { history.branch_ts.min(history.receipts) } else { history.branch_ts }
 }
 
 impl<E: Engine> Executor<E> {
-    /// With placement, the executor rejects transactions that began before a loss of data. It then needs a client with
-    /// placement, and the tasks of [`Assembly`](crate::node::Assembly).
+    /// If `has_placement` is true, makes the executor reject transactions that began before a loss of data. The
+    /// executor then needs a client that can reach placement, and the tasks of [`Assembly`](crate::node::Assembly).
     #[doc(hidden)]
     #[must_use]
     pub fn with_histories(self, has_placement: bool) -> Self {
@@ -53,7 +55,7 @@ impl<E: Engine> Executor<E> {
         self.admission.history.lineage.is_some()
     }
 
-    /// Returns a conflict on all keys if data that the transaction `start_ts` may have read has been lost since.
+    /// Returns a write conflict on all keys if the transaction `start_ts` may have read data that is now lost.
     pub(super) async fn lost_keys(
         &self,
         permit: &Permit,
@@ -67,12 +69,13 @@ impl<E: Engine> Executor<E> {
         Ok(lost_at.map(|lost_at| RestoredKeys::after_loss(start_ts, lost_at)))
     }
 
-    /// The first timestamp of a history that may lack data which was read at `start_ts`, if there is such a history.
+    /// If data that was read at `start_ts` may be lost, returns the first timestamp of the history after that loss.
     ///
-    /// While placement is unavailable, only a region that this store has led since `start_ts` is known to be complete.
+    /// While placement is unavailable, this function fails unless this store has led `region` since `start_ts`.
     async fn loss_after(&self, region: RegionId, start_ts: Timestamp) -> Result<Option<Timestamp>, Rejection> {
         let (Some(known), Some(client)) = (&self.admission.history.lineage, self.client()) else { return Ok(None) };
-        // The disk check may begin a history, so it must end before the lineage is read.
+        // Wait for the disk check before reading the list of histories. If the check finds old disks, placement may
+        // record a loss of data by adding a history to that list.
         if !self.admission.disk_check.is_accepted().await? {
             return Err(Rejection::PlacementUnreachable);
         }
@@ -87,17 +90,20 @@ impl<E: Engine> Executor<E> {
             *known.lock() = lineage.map_err(|_| Rejection::PlacementUnreachable)?;
         }
         let lineage = known.lock();
-        // Unlike a resolved timestamp in `Lineage::check`, a start timestamp was itself allocated.
+        // The transaction is affected if it began after the last commit that was kept, and before the new history.
+        // `Lineage::check_timestamp` makes a similar test with `begin_ts - 1`, because a resolved timestamp can be one
+        // below an allocated timestamp. `start_ts` is an allocated timestamp, so this test subtracts nothing.
         let loss = lineage.histories.iter().find(|it| kept_up_to(it) < start_ts.0 && start_ts.0 < it.begin_ts);
         Ok(loss.map(|it| Timestamp(it.begin_ts)))
     }
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Rejects a request that names a history, unless that history is known to be the current history.
+    /// Rejects a request whose context has a history id (`nokv_history`), unless the id is known to be the current id.
     ///
-    /// Another cluster's data arrives only under a new standby mark, and another disk only with a new process. In both
-    /// cases the store requests a new timestamp before it trusts the history.
+    /// The id that came with this store's last timestamp may be stale in two cases: the store has restarted, perhaps on
+    /// another disk, or the region has a new standby mark, and so may have another cluster's data. In both cases the
+    /// store first allocates a new timestamp, which carries the current id.
     pub(in crate::executor) async fn check_history(&self, region: RegionId) -> Result<(), Rejection> {
         let (history, checked_epoch) = (self.request.history, &self.admission.history.checked_epoch);
         if history == 0 || !self.commit_order.has_oracle() {

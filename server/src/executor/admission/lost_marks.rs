@@ -1,6 +1,9 @@
-//! Restores the standby marks that the regions on an old disk have lost, from placement's replication record. Each
-//! epoch has only one state, so setting a mark is equivalent to a delayed step of the command that began the epoch. A
-//! standby's region stays closed, because its promotion would also have removed partially replicated transactions.
+//! Restores the standby marks (replication roles) that regions have lost because their store runs on an old disk. The
+//! correct mark follows from placement's replication record. Each epoch of a mark has only one state, so setting the
+//! mark late is safe. It has the same effect as a delayed request from the command that changed the role.
+//!
+//! A region that is marked as a standby is not opened here. A promotion also removes partially replicated transactions,
+//! and the old disk may still contain them.
 
 use std::time::Duration;
 

@@ -74,8 +74,8 @@ impl<E: Engine> Authorized<'_, E> {
                 let blocked =
                     self.checked(self.commit_order.record_read(|| keys.listed(), read, self.request.read_tag))?;
                 match self.wait_for_locks(blocked).await {
-                    // A read of the newest version waits only for the first lock that the client sees, and bypasses
-                    // later locks. So it gets `server_is_busy` instead of this lock.
+                    // Report the lock, except to a read of the newest version, which gets `server_is_busy`. Such a
+                    // client waits only for the first lock that it is shown, and bypasses later locks.
                     Err(lock) if matches!(keys, ReadKeys::One(_)) && read.version != Timestamp::MAX => {
                         return Ok(Err(KeyError::Locked(*lock)));
                     }
@@ -86,7 +86,7 @@ impl<E: Engine> Authorized<'_, E> {
         };
         let access = Access::Read { version: read.version, is_export: !self.request.export_ts.is_zero() };
         self.check_read_state(context, self.raftstore.standby_mark_of(&view)?, access).await?;
-        // Check again, because a standby learns of a new history together with its read timestamp.
+        // Check the history id again. On a standby, `admit_read` may have fetched a timestamp that carried a new id.
         self.check_history(context.region_id).await?;
         let versions = self.check_versions(&view, read.version, keys)?;
         Ok(versions.and(self.check_export(&view, read.version, keys)?).map(|()| view))
@@ -108,8 +108,9 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let Some(scanned) = intersection(KeyRange::new(lower, upper), view.range()) else { return Ok(Ok(())) };
         let record = view.marks_record()?;
-        // Recoveries, and range deletions below cluster version 0.4, record no deletion timestamp. They raise the
-        // history number, which ends a running export. On a standby, the mark records which versions are missing.
+        // Recoveries, and range deletions below cluster version 0.4, record no deletion timestamp. They only raise the
+        // range's history number (the timestamp of its last bulk change), so an export that began below that number
+        // fails. A standby is exempt, because its standby mark records exactly which versions are missing.
         let is_standby = record.standby.state == StandbyState::Standby;
         let changed_at = record.spans(scanned).iter().map(|span| span.history).max();
         let changed_at = changed_at.filter(|at| !is_standby && *at > export_ts.0);
@@ -119,7 +120,8 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl<E: Engine> Executor<E> {
-    /// The checks of a transactional read before it is recorded: the region's state, and a timestamp in the future.
+    /// Checks a transactional read before the read is recorded. The region's state must allow reads, and the timestamp
+    /// must not be in the future. On a standby, the timestamp must not be above the resolved timestamp.
     pub(super) async fn admit_read(
         &self,
         context: &RequestContext,
@@ -149,15 +151,15 @@ impl<E: Engine> Executor<E> {
             let blocked = self.commit_order.record_scan(context.region_id, KeyRange::new(&lower, &upper), read);
             self.wait_for_locks(self.checked(blocked)?).await.map_err(|_| write_is_pending())?;
             let view = self.unchecked_view(context, []).await?;
-            // A region that has grown meanwhile has keys whose read is not recorded.
+            // Start again if the range has changed. After a merge, the read would not be recorded for the new keys.
             if view.epoch().version == admitted.region.epoch().version {
                 return Ok(view);
             }
         }
     }
 
-    /// Takes the view in which locks up to `max_ts` are listed. Restore marks are ignored, so that the safe point can
-    /// advance during a restore.
+    /// Takes the view for a ScanLock up to `max_ts`. Ranges that are being restored are not rejected, so that the GC
+    /// safe point can advance during a restore.
     pub(in crate::executor) async fn view_to_scan_locks(
         &self,
         context: &RequestContext,
@@ -209,8 +211,8 @@ impl<E: Engine> Executor<E> {
         Ok(restored_at.map_or(Ok(()), |at| check_at_least(version, Timestamp(at))))
     }
 
-    /// A timestamp above `version` if that version was garbage-collected, or was never replicated to this standby. The
-    /// safe point is read after the view, because versions are removed only after the safe point has advanced.
+    /// Returns a timestamp above `version` if data at `version` was garbage-collected, or was never replicated to this
+    /// standby. The safe point is read after the view, because GC removes versions only after the safe point advances.
     pub(in crate::executor) fn oldest_readable(
         &self,
         view: &RegionView<E::View>,

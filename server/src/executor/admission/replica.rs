@@ -70,7 +70,8 @@ impl<E: Engine> Executor<E> {
             let read_index = stages::quorum(leaders.read_index(leader, context, version)).await?;
             let view = self.applied_view(context, read_index).await?;
             if version.is_zero() || version == Timestamp::MAX {
-                // This read has no timestamp that hides entries which the leader has not applied yet.
+                // A raw read or a read of the newest version sees all that this follower has applied, which may be more
+                // than the leader has applied.
                 self.await_leader(leaders.as_ref(), leader, context, &view, read_index).await?;
             }
             Ok(Some(view))
@@ -89,7 +90,7 @@ impl<E: Engine> Executor<E> {
         }
         let resolved = self.resolved_ts(context.region_id).filter(|resolved| version <= resolved.ts)?;
         let index = if failpoint::is_on(READ_RESOLVED_BEFORE_APPLY) { 0 } else { resolved.index };
-        // An error is dropped here, because the request to the leader reports it.
+        // Ignore an error. The read then falls back to a read index request, which reports the error.
         let view = self.raftstore.replica_view(context, index).ok().flatten()?;
         let has_same_range = view.epoch().version == resolved.version;
         if has_same_range {
@@ -108,7 +109,8 @@ impl<E: Engine> Executor<E> {
             return Ok(self.raftstore().read_index(context).await?);
         }
         if let Err(error) = self.commit_order.wait_for_clock(version).await {
-            // The response has no field for a key error. The follower has already checked the timestamp itself.
+            // A read index response has no field for a key error. This case is rare, because the follower has already
+            // made the same check.
             return Err(RegionError::ServerIsBusy { reason: error.to_string(), backoff_ms: 100 }.into());
         }
         self.request_resolved_ts(context);

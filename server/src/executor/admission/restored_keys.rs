@@ -1,8 +1,9 @@
 //! Write conflicts with a restore or a loss of data. Restored keys keep their commit timestamps, so their versions
 //! reveal no conflict.
 //!
-//! A restore counts as a commit at the history number of its range. Later range deletions also raise that number, which
-//! costs a transaction at most a needless retry. A loss of data counts as a commit of all keys.
+//! Instead, a restore counts as a commit of its range at the range's *history number*, the timestamp of the last
+//! restore or range deletion there. A later range deletion can therefore cause a false conflict, which costs only a
+//! retry. A loss of data counts as a commit of all keys.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
@@ -23,7 +24,7 @@ pub struct RestoredKeys {
 }
 
 impl RestoredKeys {
-    /// All keys conflict, including keys that the transaction locked after the loss.
+    /// The conflicts after a loss of data: all keys, including keys that the transaction locked after the loss.
     pub(super) fn after_loss(start_ts: Timestamp, lost_at: Timestamp) -> Box<Self> {
         Box::new(Self { start_ts, spans: Vec::new(), lost_at: Some(lost_at) })
     }
@@ -54,7 +55,8 @@ impl RestoredKeys {
 }
 
 impl<E: Engine> Executor<E> {
-    /// `None` if nothing was restored in the region of `view` since the transaction `locks_for` began.
+    /// The restores that may conflict with the transaction whose start timestamp is `locks_for`. Returns `None` if
+    /// nothing was restored in the region of `view` since that transaction began.
     pub(in crate::executor) fn restored_keys(
         &self,
         view: &RegionView<E::View>,
@@ -67,7 +69,7 @@ impl<E: Engine> Executor<E> {
         };
         let is_newer = match self.raftstore.restore_marks(view.region.region_id()) {
             Some(marks) => marks.history <= start_ts.0,
-            // Any restore has ended before this leadership began.
+            // This store has seen no restore, so any restore ended before this store became the leader.
             None => leader_ts.is_some_and(|it| it.timestamp <= start_ts),
         };
         if is_newer {

@@ -17,8 +17,9 @@ pub(in crate::executor) enum Access {
     Read { version: Timestamp, is_export: bool },
     /// Reads raw keys.
     RawRead,
-    /// Runs a transactional command. `locks_for` is the start timestamp if the command may take new locks. A switchover
-    /// lets such a command run, so that a retry learns the result of its first attempt, but rejects its effects.
+    /// Runs a transactional command. `locks_for` is the start timestamp if the command may take new locks. During a
+    /// switchover such a command still runs, so that a retry learns the result of its first attempt. The command is
+    /// rejected only if it would write.
     Command { locks_for: Option<Timestamp> },
     /// Writes new data: new locks, raw keys, or a range deletion.
     Write,
@@ -39,7 +40,8 @@ pub(super) struct RegionState {
     /// On a standby, the highest timestamp that the oracle has returned under this mark. Later versions belong to
     /// transactions that may be only partially replicated.
     pub(super) resolved_ts: Option<Timestamp>,
-    /// In a draining region, whether the cause is a fence and not a switchover; `None` until placement has responded.
+    /// Why a draining region rejects new writes: true for a fence, which also rejects reads, and false for a
+    /// switchover. `None` until placement has responded.
     pub(super) is_fenced: Option<bool>,
 }
 
@@ -62,7 +64,8 @@ pub(super) fn check_before_view(state: &RegionState, access: Access) -> Result<(
     }
 }
 
-/// The checks of a state that is at least as new as the view. Raftstore checks the mark again when it applies a write.
+/// The checks that follow the view. `state` must be at least as new as the view. Raftstore checks the standby mark
+/// again when it applies a write.
 pub(super) fn check_after_view(state: &RegionState, access: Access) -> Result<(), Rejection> {
     let is_standby = state.mark.state == StandbyState::Standby;
     match access {
@@ -81,7 +84,7 @@ pub(super) fn check_after_view(state: &RegionState, access: Access) -> Result<()
 }
 
 impl RegionState {
-    /// The region's lost mark if it has one, and otherwise its current mark.
+    /// The standby mark that the region should have: `lost_mark` if that is set, and otherwise `mark`.
     pub(super) fn due_mark(&self) -> StandbyMark {
         self.lost_mark.unwrap_or(self.mark)
     }
@@ -103,13 +106,15 @@ impl RegionState {
             && !failpoint::is_on(READ_WHILE_FENCED)
     }
 
-    /// The state of the lost mark, if that state closes the region. A region opens only when its mark is applied.
+    /// The state of `lost_mark`, unless that state is `Open`. A lost mark closes a region to writes immediately, but
+    /// opens a region only after the mark has been applied again.
     fn lost_state(&self) -> Option<StandbyState> {
         self.lost_mark.map(|due| due.state).filter(|state| *state != StandbyState::Open)
     }
 
-    /// True if an old disk has returned the region to a state before its promotion. The region may contain partial
-    /// transactions, and its resolved timestamp is lost. A promotion in progress skips no epoch, so it does not match.
+    /// True if an old disk has turned the region of a promoted cluster back into a standby. The region may contain
+    /// partial transactions, and its resolved timestamp is lost. A declared loss of data raises the standby mark's
+    /// epoch by `EPOCHS_OF_LOSS`. That gap distinguishes this case from a promotion that has yet to reach the region.
     fn precedes_promotion(&self) -> bool {
         let is_lost = |due: StandbyMark| due.epoch - self.mark.epoch >= ReplicationRecord::EPOCHS_OF_LOSS;
         self.mark.state == StandbyState::Standby && self.lost_mark.is_some_and(is_lost)

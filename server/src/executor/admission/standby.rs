@@ -1,7 +1,9 @@
-//! What a store learns from placement about its cluster's role: a standby's resolved timestamp, and the fence.
+//! What a store learns from placement about its cluster's role in replication: a standby's resolved timestamp, and
+//! whether the cluster is *fenced*. A fenced cluster rejects new writes, and all reads except exports and backups.
 //!
-//! Above its resolved timestamp, a standby has versions of partially replicated transactions. Its oracle returns the
-//! resolved timestamp, so a read is served only at or below a timestamp that the oracle returned before the view.
+//! Above its resolved timestamp, a standby has versions of partially replicated transactions. A standby's oracle
+//! returns the resolved timestamp. So a read is served only at or below a timestamp that the oracle returned before the
+//! read took its view.
 
 use nokv_engine::Engine;
 use nokv_percolator::{KeyError, ReadPoint, Reply, Timestamp};
@@ -21,8 +23,9 @@ pub(super) struct KnownRole {
     resolved_ts: Mutex<(u64, Timestamp)>,
     is_fenced: Mutex<(u64, bool)>,
     pub(super) due: DueMarks,
-    /// A replication step holds the shared lock from reading the safe point until its proposal. Garbage collection
-    /// proposes under the exclusive lock. So a repeated change is never written after its deletion was collected.
+    /// Orders replication with garbage collection (GC). A replication step holds the shared lock from reading the safe
+    /// point until it proposes, and GC proposes under the exclusive lock. Otherwise a retried step could write an old
+    /// version again after GC has removed the later deletion of that key.
     pub(super) collection: RwLock<()>,
 }
 
@@ -41,7 +44,8 @@ impl<E: Engine> Executor<E> {
     /// is changed to read at the resolved timestamp.
     pub(super) async fn resolve_read(&self, mark: StandbyMark, read: &mut ReadPoint) -> Result<Reply<()>, Rejection> {
         let known = &self.admission.standby.resolved_ts;
-        // Regions enter an epoch one by one. The response is valid for every epoch that this store has seen so far.
+        // Regions get a new standby mark one by one, so this region's mark may lag. The response is valid for the
+        // highest epoch of a mark that this store has seen so far.
         let epoch = mark.epoch.max(known.lock().0);
         let newest = self.commit_order.allocate().await.ok_or(Rejection::StandbyBehind)?;
         let mut known = known.lock();
@@ -70,27 +74,29 @@ impl<E: Engine> Executor<E> {
         check_after_view(&state, access).map_err(|rejection| self.routing_error_or(context, rejection))
     }
 
-    /// Checks a command that has no effects, but whose reply describes the data. The latches must be released.
+    /// Applies the checks of a read to a command that writes nothing, but whose reply reveals data. This function may
+    /// wait for placement, so the caller must have released its latches.
     pub(in crate::executor) async fn check_reply(&self, context: &RequestContext) -> Result<(), Rejection> {
         let access = Access::Read { version: Timestamp::MAX, is_export: false };
         self.check_read_state(context, self.raftstore.standby_mark(context.region_id), access).await
     }
 
-    /// A fence begins and ends with a new epoch, so one request to placement is enough for each epoch.
+    /// Asks placement whether the cluster is fenced. The response is cached for `epoch`, the epoch of the standby mark,
+    /// because setting or lifting a fence always raises that epoch.
     async fn fetch_fence(&self, epoch: u64) -> Result<bool, Rejection> {
         let Some(client) = self.client() else { return Ok(false) };
         let record = replication_record(client).await.map_err(|reason| Rejection::busy(reason, 200))?;
         Ok(self.record_fence(epoch.max(record.epoch), record.fenced || record.phase() == Phase::Rejoining))
     }
 
-    /// Records whether the cluster is fenced in `epoch`. Returns whether it is fenced in the highest known epoch.
+    /// Caches whether the cluster is fenced in the standby mark's `epoch`. Returns the value for the highest epoch.
     pub(in crate::executor) fn record_fence(&self, epoch: u64, is_fenced: bool) -> bool {
         let mut known = self.admission.standby.is_fenced.lock();
         *known = (*known).max((epoch, is_fenced));
         known.1
     }
 
-    /// True unless the region belongs to a standby, or is draining.
+    /// True if the region accepts new writes: its cluster is not a standby, in a switchover, or fenced.
     pub(in crate::executor) fn is_open(&self, region: RegionId) -> bool {
         self.raftstore.standby_mark(region).is_open()
     }

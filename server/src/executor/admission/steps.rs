@@ -1,8 +1,10 @@
-//! The writes that change a region's marks or history number: steps of restores and of replication, and range
-//! deletions. Each batch begins with an instruction, which raftstore checks when it applies the batch.
+//! The writes that change a region's marks: *steps* of restores and of replication between clusters, and range
+//! deletions. The marks are the ranges being restored, the standby mark (the region's replication role), and the
+//! history number (the timestamp of the last restore or range deletion). See [`nokv_raftstore::marks`]. Each batch
+//! begins with an [`Instruction`], which raftstore checks when it applies the batch.
 //!
-//! Replication steps take no latches. No client writes under a standby mark, and two replicators of one epoch write the
-//! same records.
+//! Replication steps need no latches. Clients cannot write to a standby, and two replicators that run under the same
+//! standby mark write the same records.
 
 use std::time::Duration;
 
@@ -30,7 +32,7 @@ const RETRIES_LAST_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct DueMarks {
     started: Instant,
-    /// The epoch and the state that are allowed without another request to placement.
+    /// The epoch and the state of the standby mark that is allowed without another request to placement.
     known: Mutex<(u64, StandbyState)>,
 }
 
@@ -41,9 +43,11 @@ impl Default for DueMarks {
 }
 
 impl DueMarks {
-    /// True if placement's record has reached `epoch`, and implies `state`. A replicator stores the record before it
-    /// sends a request, but the cluster may since have restarted from old disks and lost the record. A mark that such a
-    /// request set would never be removed.
+    /// True if placement's replication record has at least the standby mark's `epoch`, and implies `state`.
+    ///
+    /// A replicator updates the record before it asks a store to set the mark. But the cluster may since have restarted
+    /// from old disks and lost that update. If the store then obeyed the delayed request, nothing would remove the
+    /// mark.
     async fn allow(
         &self,
         (epoch, state): (u64, StandbyState),
@@ -73,21 +77,22 @@ pub(super) async fn replication_record(client: &Client) -> Result<ReplicationRec
 }
 
 impl<E: Engine> Executor<E> {
-    /// True if a region may enter `epoch` with `state`.
+    /// True if placement's replication record allows this store to set a standby mark with `epoch` and `state`. `epoch`
+    /// counts the changes of the cluster's replication role, and is unrelated to `RegionEpoch`.
     pub(crate) async fn is_mark_due(&self, epoch: u64, state: StandbyState) -> Result<bool, RegionError> {
         let Some(client) = self.client() else { return Ok(true) };
         self.admission.standby.due.allow((epoch, state), replication_record(client)).await
     }
 
-    /// The leader's view for a step.
+    /// Takes the leader's view for a step of replication between clusters.
     pub(crate) async fn view_for_step(&self, context: &RequestContext) -> Result<RegionView<E::View>, ExecuteError> {
         self.admit(context, [])?;
         self.state_before_view(context, Access::Replicate).await?;
         Ok(self.view(context, [], Access::Replicate).await?.0)
     }
 
-    /// Replicates `instruction`, and the batch that `ops` makes for the current safe point, under the term and the
-    /// epoch of `view`.
+    /// Proposes `instruction` followed by the batch that `ops` builds from the current GC safe point, and waits until
+    /// both are applied. The proposal carries the term and the region epoch of `view`.
     pub(crate) async fn replicate_step(
         &self,
         view: &RegionView<E::View>,
@@ -116,7 +121,7 @@ impl<E: Engine> Executor<E> {
         self.propose(permit, batch, held, None)
     }
 
-    /// Runs a step of restore `restore` on `range`, which must be within the region of `context`.
+    /// Runs `step` of the restore whose id is `restore` on `range`, which must be within the region of `context`.
     ///
     /// # Errors
     /// See [`ExecuteError`]. After [`RegionError::StaleCommand`] the outcome is unknown. Every step can be repeated.
@@ -161,7 +166,8 @@ impl<E: Engine> Executor<E> {
             let now = self.commit_order.allocate().await;
             let now = now.ok_or_else(|| Rejection::busy("failed to get a timestamp from placement", 100))?;
             instruction.timestamp = now.0;
-            // Copies order this entry by its timestamp, so later locks must commit above that timestamp.
+            // Change feeds, backups and standbys order this entry by its timestamp. So transactions that lock keys in
+            // the range afterwards must commit above that timestamp.
             self.commit_order.record_range_change(region_id, instruction.range, now);
         }
         let mut batch = instruction.batch();
@@ -169,9 +175,10 @@ impl<E: Engine> Executor<E> {
         Ok(self.submit(Proposal { region_id, term, epoch, batch, held }, None).await?)
     }
 
-    /// Raises the history number of a whole region, in any state.
+    /// Raises the history number of a whole region, which tells change feeds, backups and standbys to read the region
+    /// again. This works even if the region is closed to clients.
     pub(in crate::executor) async fn raise_history(&self, context: &RequestContext) -> Result<(), ExecuteError> {
-        // Below this cluster version there are neither copies nor history numbers.
+        // Below this cluster version, history numbers do not exist, and nothing depends on them.
         if self.raftstore.cluster_version().require(Feature::Restore).is_err() {
             return Ok(());
         }

@@ -4,7 +4,8 @@
 //! A chosen timestamp is never ahead of the cluster's clock. So if another region falls back to two-phase commit, the
 //! timestamp that the client then allocates is above every chosen timestamp.
 //!
-//! A *blind write* has read nothing. In one-phase commit it commits above the newest record instead of conflicting.
+//! A *blind write* is a one-phase transaction that has read nothing. A newer commit of its keys is not a write
+//! conflict; the blind write commits above that commit instead.
 
 use nokv_engine::Engine;
 use nokv_engine::failpoint::{self, SERVE_FUTURE_READS};
@@ -21,17 +22,18 @@ const BLIND_WRITE_TIMESTAMPS: u32 = 512;
 /// What a command needs from the oracle before it can be decided.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::executor) enum OracleRequest {
-    /// The timestamp of the leadership.
+    /// A timestamp that is allocated after this store became the leader, to bound the reads of earlier leaders.
     LeaderTs,
-    /// The timestamp of the leadership, and a confirmation that the clock has reached this timestamp.
+    /// As `LeaderTs`, and a confirmation that the cluster's clock has reached the given timestamp.
     Clock(Timestamp),
-    /// Also timestamps above this one, which follows the newest records of the command's keys.
+    /// As `LeaderTs`, and new timestamps, so that the oracle passes the commit timestamp that a blind write needs.
     AboveRecords(Timestamp),
 }
 
 impl CommitOrder {
-    /// Takes the in-memory locks of `command` when it arrives, so that later reads of the newest version wait. Earlier
-    /// reads of the newest version raise `max_ts` now. Returns `None` if that needs the oracle, and the oracle fails.
+    /// Takes the in-memory locks of `command` when it arrives, so that later reads of the newest version wait for it.
+    /// Then raises `max_ts` to a timestamp that was allocated after the earlier such reads of its keys, so that the
+    /// command commits after those reads. Returns `None` if the oracle fails to provide that timestamp.
     pub(in crate::executor) async fn announce(
         &self,
         region: RegionId,
@@ -57,9 +59,12 @@ impl CommitOrder {
         (!is_known).then_some(OracleRequest::Clock(lowest))
     }
 
-    /// Raises `min_commit_ts` of a blind write above the records that this store has written to its keys. Records of
-    /// earlier leaders are below `max_ts`. The oracle must have passed the new value, because a reader of the newest
-    /// version sees the commit before its client does. Until then, the conflict check sees the newest record.
+    /// Raises `min_commit_ts` of a blind write above the newest commit or rollback record of its keys, to avoid a write
+    /// conflict. Only this store's records matter, because the records of earlier leaders are below `max_ts`.
+    ///
+    /// If the oracle may not have reached the new value, changes nothing and returns the request to send first.
+    /// Otherwise a read of the newest version could see a commit that a transaction which starts later would miss.
+    /// Returns `None` if the value was raised, is high enough already, or would exceed `max_commit_ts`.
     pub(in crate::executor) fn raise_above_records(
         &self,
         command: &mut Prewrite,
@@ -76,7 +81,8 @@ impl CommitOrder {
         None
     }
 
-    /// Sends `request` for a leadership that has begun. Returns false if repeating the request would not help.
+    /// Sends `request` to the oracle. `leadership` must have begun before this call, so that the response bounds the
+    /// reads of earlier leaders. Returns false if repeating the request would not help.
     pub(in crate::executor) async fn fetch<E: Engine>(
         &self,
         raftstore: &Raftstore<E>,
@@ -100,8 +106,9 @@ impl CommitOrder {
         }
     }
 
-    /// Waits until the oracle has passed the records of the keys that `command` has prewritten without a conflict
-    /// check. A store may have chosen exactly the timestamp that the client would allocate next.
+    /// Waits until the oracle has passed the newest commits of the keys that `command` has prewritten without a
+    /// conflict check. A store may have chosen such a commit timestamp itself. Without the wait, the oracle could give
+    /// the same timestamp to this transaction.
     pub(super) async fn pass_unchecked_records(&self, command: &Prewrite) -> Result<(), RegionError> {
         let unchecked = command.mutations.iter().filter(|mutation| mutation.guard == KeyGuard::OtherKey);
         let newest = unchecked.map(|mutation| self.newest_records.newest(&mutation.key)).max();

@@ -33,7 +33,7 @@ const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 const DRIFT_DIVISOR: i64 = 2_000;
 /// An oracle that is ahead of its own wall clock slows down by one part in this number.
 const SLOWDOWN_DIVISOR: u32 = 8;
-/// No other oracle can take over within this time after a response, so the clock is certain to advance.
+/// For this long after a response, no other placement leader can take over, so the clock is certain to advance.
 const CERTAIN_FOR: Duration = Duration::from_millis(50);
 /// The offset before the first response.
 const UNKNOWN: i64 = i64::MIN;
@@ -115,7 +115,7 @@ impl ClusterClock {
         (offset_us != UNKNOWN).then(|| offset_us + self.elapsed_us(then))
     }
 
-    /// The least time by which the oracle's clock has advanced since `began`.
+    /// A lower bound on how far the oracle's clock has advanced since `began`, allowing for drift.
     fn elapsed_us(&self, now: Instant) -> i64 {
         let elapsed = i64::try_from(now.saturating_duration_since(self.began).as_micros()).unwrap_or(i64::MAX);
         elapsed - elapsed / DRIFT_DIVISOR
@@ -185,9 +185,12 @@ impl CommitOrder {
 
     /// Waits until a write is `applied`. The oracle requests that the write needs run concurrently with that wait.
     ///
-    /// If the store has chosen a commit timestamp, the oracle must pass that timestamp before the client learns of the
-    /// commit. Otherwise, if `unsynced` names a leadership without a timestamp, that timestamp is fetched, so that
-    /// later commands need fewer lookups.
+    /// If the store has chosen the commit timestamp, the oracle must pass that timestamp before the client learns of
+    /// the commit. Otherwise the client's next transaction could miss the commit.
+    ///
+    /// `unsynced` matters only for other writes. It is set if the store has no bound yet on the reads of earlier
+    /// leaders (TiKV's max timestamp sync). That bound is fetched now, because it also lets later commands skip
+    /// lookups.
     pub(in crate::executor) async fn await_applied<E: Engine>(
         &self,
         (raftstore, unsynced): (&Raftstore<E>, Option<Leadership>),

@@ -1,18 +1,20 @@
 //! Commit floors detect programs that allocate their commit timestamp before their prewrite has responded.
 //!
 //! The *floor* of a transaction is the timestamp of the latest read or copy of its keys before they were locked. A
-//! correct client commits above the floor. A commit of the primary key at or below the floor rolls the transaction
-//! back. A secondary key must follow its primary, so the copies that have missed the commit are invalidated instead.
+//! *copy* is a read by a change feed, a backup or a standby. A correct client commits above the floor. A commit of the
+//! primary key at or below the floor rolls the transaction back. A secondary key must follow its primary, so the copies
+//! that have missed the commit are invalidated instead.
 //!
 //! A client may allocate its commit timestamp after the response to any attempt of its prewrite, on any leader. So the
 //! floor must be older than all such responses. The store reads the floor first, and then uses a view to prove that no
 //! attempt can have responded yet.
 //!
-//! Each lock stores the copied timestamp, so that later leaders know it. `min_commit_ts` is not used for this, because
-//! readers push that field, and not every client can then commit at a later timestamp. An in-memory table adds the
-//! reads, and also covers counter timestamps and clusters below version 0.4. A new leader lacks the table, so the store
-//! rolls a transaction back before it rejects the commit. Otherwise a delayed duplicate of the commit could succeed on
-//! the new leader.
+//! Each lock stores the timestamp of the region's latest copy, so that later leaders know that part of the floor.
+//! `min_commit_ts` is not used for this, because readers push that field, and not every client can then commit later.
+//!
+//! An in-memory table holds the rest: reads, timestamps from a program's own counter, and clusters below version 0.4. A
+//! new leader lacks the table, so the store rolls a transaction back before it rejects the commit. Otherwise a delayed
+//! duplicate of the commit could succeed on the new leader.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +32,8 @@ use crate::executor::admission::Access;
 use crate::executor::commit_failpoints::SET_FLOOR_AS_FORMER_LEADER;
 use crate::executor::{Authorized, ExecuteError, Executor, Rejection};
 
-/// The number of floors in each of two generations. A commit removes its floor, so only abandoned prewrites fill them.
+/// The capacity of each of the two generations of the table of floors. When the newer one is full, the older one is
+/// dropped. A commit removes its floor, so only abandoned prewrites accumulate.
 const GENERATION_MAX: usize = 4_096;
 
 /// Why a transaction was rolled back instead of committed.
@@ -40,7 +43,7 @@ pub(crate) enum CommitRejection {
     InFuture(KeyError),
     /// The commit timestamp is older than the transaction's locks.
     TooOld,
-    /// The commit timestamp is a counter, which a change feed or a standby would miss.
+    /// The commit timestamp is from a program's own counter, so a change feed or a standby would miss the commit.
     Counter,
     /// The transaction needs a later commit timestamp, and not all stores are known to support that.
     NotUpgraded,
@@ -52,7 +55,7 @@ struct Floor {
     primary: Key,
     /// A commit of the primary at or below this timestamp is rejected.
     read: Timestamp,
-    /// Copies miss a commit at or below this timestamp.
+    /// A change feed, a backup or a standby would miss a commit at or below this timestamp.
     copied: Timestamp,
 }
 
@@ -67,7 +70,7 @@ pub(in crate::executor) struct PendingFloor<'a> {
     order: &'a CommitOrder,
     /// The floor when the prewrite arrived; `None` if its timestamps are not checked.
     floor: Option<Floor>,
-    /// Set when the prewrite is decided.
+    /// The prewrite's place in the order of responses. Set when the prewrite is decided under its latches.
     place: Option<Place<'a>>,
     /// The leadership under which `floor` was recorded, if it was recorded.
     recorded_under: Option<Leadership>,
@@ -80,7 +83,7 @@ pub(super) struct CommitFloors {
     generations: Mutex<[HashMap<Timestamp, Floor>; 2]>,
     prewrites: PrewriteOrder,
     late_commits: AtomicU64,
-    /// The last leadership of each region that has invalidated the copies of earlier leaders.
+    /// For each region, the last leadership under which `invalidate_earlier_copies` has taken effect.
     invalidated: Mutex<HashMap<RegionId, Leadership>>,
 }
 
@@ -99,7 +102,8 @@ impl CommitFloors {
         newer.insert(start_ts, floor);
     }
 
-    /// Returns the floor if `commit_ts` is not above it. Such a floor is kept, for retries and for other keys.
+    /// Returns the transaction's floor if `commit_ts` is not above it, and keeps that floor for retries and other keys.
+    /// Otherwise removes the floor.
     fn violated_by(&self, start_ts: Timestamp, commit_ts: Timestamp) -> Option<Floor> {
         for generation in &mut *self.generations.lock() {
             match generation.get(&start_ts) {
@@ -121,7 +125,8 @@ impl PendingFloor<'_> {
         outcome: &Outcome<PrewriteReply>,
     ) {
         self.place = Some(self.order.floors.prewrites.enter(command.start_ts, leadership.region));
-        // A retry may arrive after the commit timestamp was allocated, so a retry raises only the floor of a counter.
+        // A retry writes nothing, and may arrive after the client has allocated its commit timestamp. So a retry must
+        // not raise the floor, unless the client takes its timestamps from its own counter and allocates none.
         let holds_locks = || outcome.reply.errors.is_empty() && !command.only_checks();
         if let Some(floor) = &self.floor
             && (!outcome.batch.is_empty() || command.start_ts.is_counter() && holds_locks())
@@ -138,7 +143,8 @@ impl CommitOrder {
         if leadership.is_first() { Some(Timestamp::ZERO) } else { self.leader_ts(leadership).map(|it| it.timestamp) }
     }
 
-    /// The copied timestamp to store in new locks. No copy of the region passes that timestamp until it is dropped.
+    /// Returns the timestamp to store in new locks: that of the region's latest copy, or `at_least` if that is higher.
+    /// Change feeds, backups and standbys do not advance past that timestamp until the returned value is dropped.
     pub(in crate::executor) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         self.reads.hold_copies(region, at_least)
     }
@@ -163,7 +169,8 @@ impl<E: Engine> Executor<E> {
         let reads = &self.commit_order.reads;
         let copied = reads.copied(region);
         let found = reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default());
-        // A counter is below every read at a cluster timestamp, but only a change feed would miss the commit.
+        // A timestamp from a program's own counter is below all timestamps of the oracle. So only reads at counters are
+        // compared with it. Copies count only if the region has a change feed, which would miss the commit.
         let read = match command.start_ts.is_counter() {
             true if self.resolved.has_feed(region) => found.counter.max(copied),
             true => found.counter,
@@ -172,7 +179,8 @@ impl<E: Engine> Executor<E> {
         Floor { primary: Key::encode(&command.primary), read, copied }
     }
 
-    /// False if no lock of the region can have a copied timestamp at or above `commit_ts`.
+    /// False if no change feed, backup or standby can have read the region at or above `commit_ts`, under this leader
+    /// or an earlier one. The commit then need not load its locks to check the floor that they store.
     fn may_be_copied(&self, region: RegionId, commit_ts: Timestamp) -> bool {
         let order = &self.commit_order;
         let earlier = Leadership::here(&self.raftstore, region).and_then(|it| order.earlier_leaders_ts(it));
@@ -189,9 +197,12 @@ impl<E: Engine> Executor<E> {
                 .is_ok_and(|(view, _)| Leadership::of(&view) == leadership)
     }
 
-    /// Raises the floor to the reads and copies that preceded the applied locks, and waits until the prewrite may
-    /// respond. No other attempt responds meanwhile: [`PrewriteOrder`] holds back the attempts on this store, and no
-    /// other store can respond while this leadership lasts.
+    /// Finishes a two-phase prewrite after its locks are applied. Raises the transaction's floor (the lower bound for
+    /// its commit timestamp) to the reads that ran while the locks were being replicated. Then waits until the prewrite
+    /// may respond.
+    ///
+    /// Raising the floor is safe only if no other attempt of the prewrite has responded. [`PrewriteOrder`] holds back
+    /// the attempts on this store, and no other store can respond while this store is still the leader.
     pub(in crate::executor) async fn finish_prewrite(
         &self,
         pending: PendingFloor<'_>,
@@ -215,9 +226,11 @@ impl<E: Engine> Executor<E> {
 }
 
 impl<'a, E: Engine> Authorized<'a, E> {
-    /// Reads the floor of a prewrite before its view is taken. If that view lacks one of the locks, the floor is
-    /// recorded, even if this attempt fails later. Without an oracle, only a transaction with a counter timestamp has a
-    /// floor, because nothing limits the timestamps of other reads.
+    /// Computes the transaction's floor (the lower bound for its commit timestamp) before the prewrite takes its view.
+    /// `record_locks` records the floor if the view lacks one of the locks, even if this attempt fails later.
+    ///
+    /// Without an oracle, nothing stops reads in the future, which would make the floor too high. In that case only a
+    /// transaction whose timestamps come from a program's own counter gets a floor.
     pub(in crate::executor) async fn floor_on_arrival(&self, region: RegionId, command: &Prewrite) -> PendingFloor<'a> {
         let order = &self.executor.commit_order;
         let mut pending = PendingFloor { order, floor: None, place: None, recorded_under: None };
@@ -225,9 +238,9 @@ impl<'a, E: Engine> Authorized<'a, E> {
             return pending;
         }
         let floor = pending.floor.insert(self.current_floor(region, command));
-        // The standby may already have passed the commit timestamp on another store. Two kinds of client are exempt. A
-        // client that sets `min_commit_ts` can allocate another timestamp. NoKV's own client, which waits for the
-        // standby itself, never allocates its commit timestamp early.
+        // The standby may have passed an early commit timestamp on another store, which this store cannot see. So the
+        // primary gets a new timestamp as its floor. A client that sets `min_commit_ts` is exempt, because it can retry
+        // with a later timestamp. So is NoKV's Rust client, which never allocates its commit timestamp early.
         let may_be_early =
             self.request.standby_wait.is_some() && command.min_commit_ts.is_zero() && !self.request.is_mutate;
         let may_be_passed = if command.start_ts.is_counter() {
@@ -293,8 +306,9 @@ impl<'a, E: Engine> Authorized<'a, E> {
         Ok(None)
     }
 
-    /// A counter is below every copy, and the copies of earlier leaders are unknown. So the first commit with a counter
-    /// under each leadership invalidates the copies. It is not counted as late, because there may be no copies.
+    /// Invalidates the change feeds, backups and standbys that earlier leaders may have served. They would miss a
+    /// commit whose timestamp is from a program's own counter, because a counter is below all timestamps of the oracle.
+    /// This runs once for each leadership. `late_commits` does not count it, because no such reader may exist.
     async fn invalidate_earlier_copies(
         &self,
         context: &RequestContext,
@@ -314,7 +328,8 @@ impl<'a, E: Engine> Authorized<'a, E> {
         Ok(())
     }
 
-    /// The part of [`Authorized::check_commit`] for timestamps in the future. A decided transaction may finish.
+    /// Rolls the transaction back if `commit_ts` is far in the future and `keys` include its two-phase primary lock.
+    /// Other commits pass, because they only finish a transaction whose outcome is already decided.
     pub(super) async fn reject_future(
         &self,
         context: &RequestContext,

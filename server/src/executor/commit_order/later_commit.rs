@@ -1,5 +1,6 @@
-//! Commits of a `Mutate`, whose caller names the commit timestamp C before the prewrite. NoKV's Rust client learns
-//! `min_commit_ts` from each prewrite, and chooses a later timestamp itself. For NoKV's Go client, the stores choose:
+//! Commits of a `Mutate`, a transaction whose caller names the commit timestamp C before the prewrite. If a key was
+//! read at or above C, the transaction must commit later. NoKV's Rust client learns `min_commit_ts` from each prewrite,
+//! and chooses the later timestamp itself. For NoKV's Go client, the stores choose:
 //!
 //! ```text
 //!   prewrite:   lock ──► find the latest read of the keys ──► push the primary's min_commit_ts above it ──► reply
@@ -76,20 +77,22 @@ impl WriteCommand for CommitAtLeast {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Declares that all stores commit secondaries at the primary's timestamp, in a cluster without a cluster version.
+    /// Declares that all stores commit secondaries at the primary's timestamp, even if the caller names an earlier one.
+    /// A static cluster needs this setting, because it has no cluster version from which to learn that.
     #[doc(hidden)]
     #[must_use]
     pub fn with_later_commits(self, allows_later_commits: bool) -> Self {
         Self { commit_order: CommitOrder { allows_later_commits, ..self.commit_order }, ..self }
     }
 
-    /// True if this store chooses the commit timestamp of the Go client's transaction `start_ts`. Otherwise the store
-    /// and the caller share no clock, and the caller's timestamp is used as given.
+    /// True if this store may choose the commit timestamp of the transaction `start_ts` of NoKV's Go client. If false,
+    /// the store and the caller share no clock, so the caller's timestamp is used as given.
     pub(crate) fn orders_commit(&self, start_ts: Timestamp) -> bool {
         self.client().is_some() && self.commit_order.is_cluster_ts(start_ts)
     }
 
-    /// True if the Go client's prewrites push the primary of `start_ts` above the reads of their keys.
+    /// True if a prewrite from NoKV's Go client must raise `min_commit_ts` of the primary lock of the transaction
+    /// `start_ts` above the reads of the prewritten keys.
     pub(crate) fn pushes_primary(&self, start_ts: Timestamp) -> bool {
         self.client().is_some() && (start_ts.is_counter() || self.commit_order.has_oracle())
     }
@@ -119,8 +122,8 @@ impl<E: Engine> Executor<E> {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// The lowest commit timestamp above all reads of `keys` that may have missed their applied locks. Returns `None`
-    /// if that needs a new timestamp, and the oracle does not respond.
+    /// The lowest commit timestamp above all reads of `keys` that may have missed the transaction's locks. Call this
+    /// after the prewrite is applied. Returns `None` if a new timestamp is needed and the oracle does not respond.
     pub(in crate::executor) async fn min_commit_ts(
         &self,
         context: &RequestContext,
@@ -150,8 +153,8 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(None)
     }
 
-    /// Makes a transaction that has locked `keys` commit above all their reads. Returns false if the primary must be
-    /// pushed for that, and is neither locked nor committed.
+    /// Raises `min_commit_ts` of the primary lock above all reads of `keys`, which the transaction has locked. Returns
+    /// false if that is necessary, but the primary is neither locked nor committed.
     pub(crate) async fn push_above_reads(
         &self,
         context: &RequestContext,
@@ -170,7 +173,7 @@ impl<E: Engine> Authorized<'_, E> {
             failpoint::is_on(KEEP_BOUND_AT_SECONDARY)
                 || self.client_to_primary()?.push_primary(start_ts, primary, min_commit_ts).await.map_err(no_primary)?
         };
-        // A program may repeat a call whose primary has committed.
+        // The primary has no lock if it is already committed, as when a program repeats a successful call.
         Ok(is_pushed || self.commit_ts_at(start_ts, primary.clone()).await?.is_ok())
     }
 
@@ -200,7 +203,7 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(reply)
     }
 
-    /// Commits keys at the timestamp of their transaction, which is at least that of `commit`. Returns that timestamp.
+    /// Commits keys at `commit.commit_ts`, or later if the primary requires that. Returns the timestamp that was used.
     pub(crate) async fn commit_at_least(
         &self,
         context: &RequestContext,
@@ -224,22 +227,23 @@ impl<E: Engine> Authorized<'_, E> {
                         Ok(commit_ts) => commit_ts,
                         Err(not_committed) => return Ok(Err(not_committed)),
                     };
-                    // A store of release 0.3 commits a primary at any timestamp that the caller names.
+                    // The primary's timestamp needs a check too, because a store of release 0.3 accepts any timestamp.
                     self.check_commit(context, &command.commit.keys, (start_ts, commit_ts)).await?;
                     (command.commit.commit_ts, command.is_decided) = (commit_ts, true);
                 }
                 Err(KeyError::CommitTsExpired { min_commit_ts, .. })
                     if min_commit_ts > command.raise_max && !command.is_decided =>
                 {
-                    // A store of release 0.3 would commit its secondaries at the caller's timestamp.
+                    // A store of release 0.3 would commit the secondaries at the caller's timestamp, and not at the
+                    // primary's later timestamp. So roll back if the cluster may have such a store.
                     if !self.all_stores_follow().await
                         && self.roll_back(context, &command.commit.keys, start_ts).await?
                     {
                         return Ok(Err(NotCommitted::Rejected(CommitRejection::NotUpgraded)));
                     }
-                    // The lock's `min_commit_ts` is also a safe timestamp, so the commit does not need placement.
+                    // Prefer a new timestamp. If placement is down, the lock's `min_commit_ts` is used instead.
                     let now = order.allocate().await.unwrap_or_default();
-                    // But it can be in the future, because future reads are served while placement is down.
+                    // `min_commit_ts` can be in the future, because stores serve future reads while placement is down.
                     if !order.clock().has_reached(min_commit_ts) {
                         order.wait_until_passed(min_commit_ts).await.map_err(|_| ahead_of_clock())?;
                     }
@@ -273,9 +277,9 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl CommitOrder {
-    /// Waits until the oracle passes a commit timestamp that the oracle did not allocate, so that the caller's next
-    /// transaction sees the commit. If the clock has reached a raised timestamp, that timestamp exceeds an allocated
-    /// timestamp by at most 1, so one more allocation is enough.
+    /// Waits until the oracle passes `commit_ts`, so that the caller's next transaction sees the commit. `was_raised`
+    /// means that `commit_ts` is above the timestamp that the caller named. Once the clock has reached such a
+    /// timestamp, it is at most 1 above an allocated timestamp, so one more allocation passes it.
     ///
     /// # Errors
     /// The clock has not reached a raised timestamp in time. The commit is not undone.

@@ -3,6 +3,7 @@
 //!
 //! A *copy* is a read of a whole region whose result is kept elsewhere, by a change feed, a backup or a standby. A
 //! *counter* is a timestamp that a program generates itself, and that cannot be compared with the oracle's timestamps.
+//! A *leadership* is the time for which a store leads a region under one Raft term and one key range.
 //!
 //! | caller | calls |
 //! | --- | --- |
@@ -79,9 +80,9 @@ pub(super) struct CommitOrder {
 pub(super) struct LeaderTs {
     pub(super) timestamp: Timestamp,
     allocated_at: Instant,
-    /// See [`Leadership::origin`].
+    /// The earliest known leadership since which only this store has led these keys; see [`Leadership::origin`].
     origin: Leadership,
-    /// The first timestamp that was allocated since the origin began. The records of other leaders are at or below it.
+    /// The first timestamp allocated since `origin` began. Commits and rollbacks by other stores are at or below it.
     since_origin: Timestamp,
 }
 
@@ -133,7 +134,7 @@ impl CommitOrder {
         self.in_memory_locks.max_ts()
     }
 
-    /// Makes the store choose later commit timestamps above `ts`, which the oracle has passed.
+    /// Makes all commit timestamps that this store chooses from now on exceed `ts`. The oracle must have passed `ts`.
     pub(super) fn raise_max_ts(&self, ts: Timestamp) {
         self.in_memory_locks.raise(ts);
     }
@@ -172,7 +173,8 @@ impl CommitOrder {
         self.begin_copy(version)
     }
 
-    /// Records a read by a command that takes latches. Its latches order it with the in-memory locks.
+    /// Records a read by a write command. The read need not wait for in-memory locks, because the command's latches
+    /// already order it with the prewrites that hold those locks.
     pub(super) async fn record_latched_read(&self, keys: impl Iterator<Item = &[u8]>, version: Timestamp) -> Reply<()> {
         self.wait_for_clock(version).await?;
         self.in_memory_locks.raise(version);
@@ -187,7 +189,8 @@ impl CommitOrder {
         self.in_memory_locks.raise(at);
     }
 
-    /// Begins a copy of one or more regions at `version`. Returns the in-memory locks to wait for before `record_copy`.
+    /// Begins a read at `version` for a change feed, a backup or a standby. Returns the in-memory locks that the caller
+    /// must wait for before it calls `record_copy`.
     pub(super) fn begin_copy(&self, version: Timestamp) -> nokv_percolator::Result<Vec<Blocked>> {
         self.in_memory_locks.before_scan(&ReadPoint::snapshot(version), KeyRange::ALL)
     }
@@ -203,7 +206,8 @@ impl CommitOrder {
         self.newest_records.note(batch);
     }
 
-    /// Forgets the reads of regions that have left this store. A region that returns has a new leadership.
+    /// Forgets the reads of regions that have left this store. If such a region returns, the timestamp that is
+    /// allocated for its new leadership covers those reads.
     pub(super) fn retain(&self, is_here: impl Fn(RegionId) -> bool) {
         self.reads.retain(is_here);
     }
@@ -218,13 +222,15 @@ impl CommitOrder {
         }
     }
 
-    /// The timestamp of `leadership`; `None` while the reads of earlier leaders are unknown.
+    /// The timestamp that was allocated after `leadership` began, which is an upper bound on the reads of earlier
+    /// leaders. `None` until the oracle has responded.
     pub(super) fn leader_ts(&self, leadership: Leadership) -> Option<LeaderTs> {
         let known = self.leader_timestamps.lock();
         known.get(&leadership.region).filter(|(known, _)| *known == leadership).map(|(_, leader_ts)| *leader_ts)
     }
 
-    /// Records a timestamp that was requested after `leadership` began. The first timestamp is the lowest, and stays.
+    /// Records a timestamp that was requested after `leadership` began. Only the first such timestamp is kept, because
+    /// it is the tightest bound on the reads of earlier leaders.
     fn record_leader_ts<E: Engine>(&self, raftstore: &Raftstore<E>, leadership: Leadership, timestamp: Timestamp) {
         self.in_memory_locks.raise(timestamp);
         let origin = leadership.origin(raftstore);
@@ -249,8 +255,8 @@ impl CommitOrder {
             && self.has_led_since(raftstore, region, start_ts)
     }
 
-    /// The records that a command need not look up. The records of other leaders precede the leadership's timestamp,
-    /// and this store tracks the records that it has written itself.
+    /// Upper bounds on the commit and rollback records of each key, with which a command can skip lookups in the write
+    /// column family. `leader_ts` bounds the records of earlier leaders, and this store tracks its own records.
     pub(super) fn known_records(&self, leader_ts: Option<LeaderTs>) -> KnownRecords<'_> {
         let Some(LeaderTs { timestamp, allocated_at, since_origin, .. }) = leader_ts else { return KnownRecords::NONE };
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -283,7 +289,8 @@ impl<E: Engine> Executor<E> {
         let earliest = Timestamp::compose(ts.physical_ms().saturating_sub(WRITE_AHEAD_MAX_MS), 0);
         let is_plausible =
             earliest <= order.max_ts() || !order.is_cluster_ts(ts) || order.clock().has_reached(earliest);
-        // A standby's timestamps lag, and admission has a better reason to reject the write.
+        // Skip the check in a region that is closed to writes. A standby's oracle lags behind the clock, and admission
+        // rejects the write with a more useful error.
         if is_plausible || !self.is_open(context.region_id) {
             return Ok(());
         }
@@ -304,8 +311,8 @@ impl<E: Engine> Executor<E> {
         self.commit_order.allocate().await
     }
 
-    /// Gives a timestamp to all earlier reads of the newest version, so that they delay no commit timestamp that is
-    /// allocated afterwards.
+    /// Makes sure that a timestamp has been allocated after all earlier reads of the newest version. A commit timestamp
+    /// that a client allocates afterwards is then above those reads, and need not be raised.
     pub(crate) async fn timestamp_reads(&self) {
         let oracle = &self.commit_order.oracle;
         oracle.timestamp_after(oracle.turns.last_used()).await;
@@ -320,15 +327,16 @@ impl<E: Engine> Executor<E> {
         self.timestamp_reads().await;
     }
 
-    /// Allocates the timestamp of each leadership as soon as the leadership begins. If the allocation waited for the
-    /// first write, the result would be above that write's commit timestamp. Returns only if there is no oracle.
+    /// Allocates a timestamp whenever this store becomes the leader of a region, to bound the reads of earlier leaders.
+    /// This does not wait for the first write, because the bound would then be above a commit timestamp that the
+    /// write's client has already allocated. Returns only if there is no oracle.
     pub(crate) async fn timestamp_leaderships(&self) {
         let (order, raftstore) = (&self.commit_order, &self.raftstore);
         while order.has_oracle() {
             let regions = raftstore.new_leaders().await.into_iter();
             let led = regions.filter_map(|region| Leadership::here(raftstore, region));
             let new: Vec<_> = led.filter(|leadership| order.leader_ts(*leadership).is_none()).collect();
-            // A standby's timestamps say nothing about its clock, and a standby accepts no writes.
+            // Skip closed regions. They accept no new locks, and a standby's oracle returns only a resolved timestamp.
             let open = || new.iter().filter(|leadership| self.is_open(leadership.region));
             while open().next().is_some() {
                 if let Some(now) = order.allocate_despite_backoff().await {

@@ -1,5 +1,6 @@
-//! A store's requests to the timestamp oracle. Each response updates the estimate of the cluster's clock, and gives a
-//! timestamp to the earlier reads of the newest version. During the backoff after a failure, requests fail immediately.
+//! A store's requests to the timestamp oracle. Each response updates the estimate of the cluster's clock. The response
+//! also serves as the timestamp of earlier reads of the newest version; see `turns.rs`. During the backoff after a
+//! failure, requests fail immediately.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use super::turns::{Turn, Turns};
 
 /// The timeout of a request. A prewrite then falls back to two-phase commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
-/// The backoff after a failure. It is short, because new leaders meanwhile reject clients that cannot fall back.
+/// The backoff after a failure. It is short, because a new region leader needs a timestamp before it can serve some
+/// prewrites, and not every client retries them.
 pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) struct Oracle {
@@ -65,7 +67,7 @@ impl Oracle {
         Some(last)
     }
 
-    /// A timestamp that was allocated after `turn`. Sends a request only if no such timestamp is known yet.
+    /// A timestamp allocated after all reads of `turn` began (see [`Turn`]). Calls the oracle only if none is known.
     pub(super) async fn timestamp_after(&self, turn: Turn) -> Option<Timestamp> {
         match self.turns.timestamp_after(turn) {
             None => Box::pin(self.allocate(1)).await,

@@ -1,7 +1,7 @@
 //! Makes the two-phase prewrites of one transaction in one region respond in the order of their decisions.
 //!
 //! A client may allocate its commit timestamp after the response to any attempt. So a retry must not overtake the first
-//! attempt, which has yet to raise the commit floor.
+//! attempt, which may still raise the lower bound for that timestamp (the *floor*; see `floors.rs`).
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ impl PrewriteOrder {
 }
 
 impl Place<'_> {
-    /// Waits until the earlier prewrites have ended. Each of their steps has a timeout.
+    /// Waits until the earlier prewrites have ended. No timeout is needed here, because each of their waits has one.
     pub(super) async fn until_first(&self) {
         loop {
             let vacated = self.order.vacated.notified();

@@ -19,7 +19,7 @@ use crate::executor::commit_failpoints::{IGNORE_KEY_READS, IGNORE_RANGE_READS};
 
 /// The number of ranges that are recorded for a region. An older range is recorded as a read of the whole region.
 const RANGES_MAX: usize = 16;
-/// The tags of one client differ by less than this number.
+/// Two [`ReadTag`]s belong to the same client if they differ by less than this number.
 const TAGS_OF_A_CLIENT: u64 = 1 << 32;
 
 /// The latest reads of some keys.
@@ -29,7 +29,7 @@ pub(super) struct Reads {
     pub(super) at: Timestamp,
     /// The latest read with a program's own counter as its timestamp.
     pub(super) counter: Timestamp,
-    /// The latest read of the newest version.
+    /// When the latest read of the newest version ran. Such a read has no timestamp, so its [`Turn`] is kept instead.
     pub(super) turn: Turn,
 }
 
@@ -44,8 +44,9 @@ impl Reads {
     }
 }
 
-/// Identifies a client's reads of the newest version, and increases with time; 0 = no client. A prewrite that carries a
-/// tag declares that the client's reads up to that tag ended before the commit timestamp was allocated.
+/// A client's sequence number for its reads of the newest version; 0 = untagged. A prewrite with a tag declares that
+/// the client's reads up to that tag ended before the commit timestamp was allocated. Those reads therefore do not
+/// force a later commit timestamp.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTag(pub(crate) u64);
 
@@ -59,7 +60,8 @@ impl ReadTag {
 #[derive(Debug, Default)]
 struct Slot {
     reads: Reads,
-    /// The last read of the newest version. It is kept out of `reads`, so that its own client can exclude it.
+    /// The last read of the newest version. It is kept out of `reads`, so that a prewrite from the same client can
+    /// ignore that read; see [`ReadTag`].
     last: (ReadTag, Turn),
 }
 
@@ -70,7 +72,7 @@ struct OfRegion {
     ranges: VecDeque<(Bytes, Bytes, Reads)>,
     /// The timestamp up to which a change feed, a backup or a standby may have copied the region.
     copied: Timestamp,
-    /// The floors of the prewrites that are decided and not applied yet.
+    /// The results of `hold_copies` for the prewrites that are decided and not applied yet.
     unapplied: Vec<Weak<Timestamp>>,
 }
 
@@ -135,8 +137,8 @@ impl ReadTimestamps {
         unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
     }
 
-    /// The floor of new locks: the region's copied timestamp, or `at_least` if that is higher. No copy advances past
-    /// the floor until the returned value is dropped.
+    /// Returns the timestamp to store in new locks: the region's `copied`, or `at_least` if that is higher. Until the
+    /// returned value is dropped, `record_copy` returns no higher timestamp, because a view may still lack the locks.
     pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         let mut regions = self.regions.lock();
         let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();
@@ -152,7 +154,7 @@ impl ReadTimestamps {
         self.regions.lock().get(&region).map_or(Timestamp::ZERO, |of_region| of_region.copied)
     }
 
-    /// The latest reads of `keys`, without the reads that the tag `own` covers.
+    /// The latest reads of `keys`. The caller's own reads, up to the tag `own`, are left out; see [`ReadTag`].
     pub(super) fn of<'k>(&self, region: RegionId, keys: impl Iterator<Item = &'k [u8]>, own: ReadTag) -> Reads {
         let mut found = Reads::at(Timestamp(self.whole_store.load(Ordering::SeqCst)));
         for key in keys {

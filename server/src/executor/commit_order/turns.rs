@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// The number of ended turns that are kept. An older turn gets the timestamp of the oldest kept turn.
 const ENDED_MAX: usize = 4_096;
 
-/// The number of a turn.
+/// The sequence number of a turn, which is the interval between two of this store's requests to the oracle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn(pub(super) u64);
 
@@ -31,7 +31,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// The turn of a read that has begun.
+    /// Returns the current turn, and notes that a read has used it. Call this function after the read has arrived.
     pub(super) fn current(&self) -> Turn {
         let turn = self.last_ended.load(Ordering::SeqCst) + 1;
         if self.last_used.load(Ordering::Relaxed) < turn {

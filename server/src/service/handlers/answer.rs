@@ -1,5 +1,5 @@
-//! What all responses have in common. A response has either a region error or a result, never both.
-//! [`answer`] builds the response of every call, and [`Kind`] classifies it for the metrics.
+//! What all responses have in common. A response has either a region error or a result, never both. [`answer`] builds
+//! the response of every call, and [`Kind`] classifies the response for the metrics.
 
 use nokv_proto::{coprocessor, errorpb, kvrpcpb, tinykvpb};
 use tonic::Status;

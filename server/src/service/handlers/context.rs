@@ -26,15 +26,15 @@ pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
         epoch: context.region_epoch,
         peer: context.peer,
         term: context.term,
-        // Above the resolved timestamp, a stale read is served as any replica read.
+        // A stale read above the resolved timestamp falls back to a replica read, so it sets this flag too.
         replica_read: context.replica_read || context.stale_read,
         stale_read: context.stale_read,
         allowed_on_full: context.disk_full_opt() != kvrpcpb::DiskFullOpt::NotAllowedOnFull,
     })
 }
 
-/// Decodes the properties of a request other than its routing. The Rust client of release 0.4 sends two of them in
-/// kvproto fields that have other meanings: `request_source` and `task_id`.
+/// Decodes the properties of a request other than its routing. NoKV's Rust client of release 0.4 reuses two kvproto
+/// fields: `request_source` marks a `Mutate`, and `task_id` carries the [`ReadTag`].
 pub(crate) fn request_info(client: ClientKind, context: Option<&kvrpcpb::Context>) -> RequestInfo {
     let Some(context) = context else { return RequestInfo { client, ..RequestInfo::default() } };
     RequestInfo {
@@ -47,8 +47,8 @@ pub(crate) fn request_info(client: ClientKind, context: Option<&kvrpcpb::Context
     }
 }
 
-/// The timestamp and the isolation level of a read. A value that is read from a lock has no commit timestamp yet, so a
-/// read that needs the commit timestamp must wait for the commit record.
+/// Decodes the timestamp and the isolation level of a read. With `need_commit_ts`, `committed_locks` is ignored,
+/// because a value that is read from a lock has no commit timestamp yet.
 pub(crate) fn read_point(
     context: Option<&kvrpcpb::Context>,
     version: u64,

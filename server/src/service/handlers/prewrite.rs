@@ -31,13 +31,15 @@ pub(crate) async fn prewrite<E: Engine>(
     answer(result, KeySpace::Transactional, |(reply, lowest_commit_ts)| encode(reply, lowest_commit_ts, is_one_phase))
 }
 
-/// Rejects the prewrites that a foreign client must not send.
+/// Rejects the prewrites that are unsafe for clients other than NoKV's Rust client: writes to NoKV's reserved keys, and
+/// client-rust's async commit with `CheckNotExists`.
 fn check_client(client: ClientKind, request: &PrewriteRequest) -> Result<Option<kvrpcpb::KeyError>, Status> {
     if let Some(at) = request.mutations.iter().position(|mutation| client.cannot_see(&mutation.key)) {
         let text = format!("mutations[{at}].key begins with the bytes ff 4e 4b, which are reserved; use another key");
         return Err(Status::invalid_argument(text));
     }
-    // client-rust expects a lock on a checked key too, so its commit would be acknowledged and then rolled back.
+    // `CheckNotExists` writes no lock, but client-rust expects one. Lock resolution would find that lock missing, and
+    // roll back an async commit that was already acknowledged.
     let is_check = |mutation: &kvrpcpb::Mutation| mutation.op() == Op::CheckNotExists;
     let is_async = request.use_async_commit && !request.try_one_pc;
     let text = "tikv-client cannot use async commit in a transaction that inserts a key and deletes it again; use put \
@@ -83,12 +85,15 @@ fn decode(request: PrewriteRequest) -> Result<(RequestContext, Prewrite, Prewrit
     Ok((context, command, terms))
 }
 
-/// A response without a timestamp tells a one-phase or async client to commit in two phases.
+/// Encodes the reply. For one-phase commit and async commit, a response without a timestamp tells the client to fall
+/// back to two-phase commit.
 fn encode(mut reply: PrewriteReply, lowest_commit_ts: Option<Timestamp>, is_one_phase: bool) -> PrewriteResponse {
-    // Clients report the first error. After a write conflict, a failed assertion says nothing about the data.
+    // Put failed assertions last, because clients report only the first error. If there is also a write conflict, the
+    // assertion may have failed only because of that conflict.
     reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
-    // An earlier commit is reported in the field that the client expects, because client-go exits if the other field is
-    // set. A two-phase `Mutate` gets its lowest commit timestamp in `one_pc_commit_ts`.
+    // A retry may find its transaction committed. Unless the request is one-phase, that commit timestamp goes into
+    // `min_commit_ts`, because client-go exits on an unexpected `one_pc_commit_ts`. Only a two-phase `Mutate` of NoKV's
+    // Rust client gets that field too, with the lowest timestamp at which it may commit.
     let (min_commit_ts, one_pc_commit_ts) = if is_one_phase {
         (reply.min_commit_ts, reply.commit_ts)
     } else {
@@ -126,7 +131,8 @@ fn check_served(request: &PrewriteRequest) -> Result<(), Status> {
     Err(Status::invalid_argument(unserved))
 }
 
-/// Decodes the mutations. Surplus `actions` are ignored, because client-rust sends those of the whole transaction.
+/// Decodes the mutations. `actions` may be longer than `mutations`, because client-rust sends the actions of the whole
+/// transaction with each request. The extra actions are ignored.
 fn mutations(
     mutations: Vec<kvrpcpb::Mutation>,
     is_pessimistic: bool,
@@ -152,7 +158,7 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
     let op = match Op::try_from(mutation.op) {
         Ok(Op::Put) => MutationOp::Put(mutation.value),
         Ok(Op::Del) => MutationOp::Delete,
-        // The pessimistic lock decides the mode. A lock that was lost is taken again as an exclusive lock.
+        // The lock keeps the mode of the pessimistic lock. If that lock was lost, the new lock is exclusive.
         Ok(Op::Lock | Op::SharedLock) => MutationOp::Lock,
         Ok(Op::Insert) => MutationOp::Insert(mutation.value),
         Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,

@@ -113,7 +113,8 @@ fn failed_scan(error: KeyError) -> ScanResponse {
     ScanResponse { error, pairs, ..Default::default() }
 }
 
-/// Removes the pairs that an expiry sweep only counts. The last pair stays, because the next page starts after it.
+/// Replaces the unexpired entries in `pairs` with their totals, which is all that the sweep for expired entries needs
+/// of them. The last pair always stays, because the client starts its next page after that key.
 fn omit_unexpired(pairs: &mut Vec<Pair>, now: Timestamp) -> OmittedEntries {
     let (last, mut tally) = (pairs.pop(), Tally::default());
     pairs.retain(|pair| {
@@ -146,8 +147,8 @@ pub(crate) async fn scan_lock<E: Engine>(
     })
 }
 
-/// A reverse scan without a start key starts at the end of the key space. client-go sends such a scan to the first
-/// region, where any result would be wrong.
+/// Rejects a reverse scan without a start key, unless the region is the last one. Such a scan starts at the end of the
+/// key space, but client-go sends it to the first region, where any result would be wrong.
 pub(crate) fn check_reverse_start<E: Engine>(
     executor: &Executor<E>,
     context: &RequestContext,

@@ -64,7 +64,8 @@ pub(crate) async fn commit_or_roll_back<E: Engine>(
     })
 }
 
-/// Like [`commit_with`], but the request's timestamp is a lower bound. With `resolves`, a key may lack its lock.
+/// Like [`commit_with`], but the request's timestamp is a lower bound. With `resolves`, keys without a lock are
+/// skipped, as in ResolveLock.
 pub(crate) async fn commit_at_least<E: Engine>(
     executor: Authorized<'_, E>,
     request: CommitRequest,
@@ -130,7 +131,8 @@ pub(crate) async fn batch_rollback<E: Engine>(
     })
 }
 
-/// TiKV's clients send this request only for a lock that they have encountered, or for their own transaction.
+/// Serves KvCheckTxnStatus. TiKV's clients send this request only for a lock that they have encountered, or for their
+/// own transaction, so `has_met_lock` is true.
 pub(crate) async fn check_txn_status<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
@@ -177,18 +179,19 @@ async fn txn_status<E: Engine>(
     })
 }
 
-/// Like [`check_txn_status`], for protocols that cannot check secondaries. Their clients would wait for ever on an
-/// abandoned async commit, so the store finishes the transaction when its primary lock has expired.
+/// Like [`check_txn_status`], for protocols without CheckSecondaryLocks. Their clients cannot resolve an abandoned
+/// async commit, and would wait forever. So the store resolves the transaction when its primary lock has expired.
 pub(crate) async fn check_or_finish_txn<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
 ) -> Result<CheckTxnStatusResponse, Status> {
     let response = txn_status(executor, request.clone(), false).await?;
     let start_ts = Timestamp(request.lock_ts);
-    // The store's client checks the TTL again by the cluster's clock, which does not apply to a counter timestamp.
+    // `finish_locks` checks the TTL again, by the cluster's clock. So skip a transaction whose timestamps come from a
+    // program's own counter, which cannot be compared with that clock.
     let has_expired =
         executor.orders_commit(start_ts) && start_ts.ttl_over(response.lock_ttl, Timestamp(request.current_ts));
-    // A caller that may not write all keys of the lock has received an error, and no lock.
+    // No permission check is needed here. `lock_info` is set only if the caller may write all keys that the lock names.
     let abandoned = response.lock_info.as_ref().filter(|lock| lock.use_async_commit && has_expired);
     let Some((client, lock)) = executor.client().zip(abandoned) else { return Ok(response) };
     let locks = vec![lock.clone()];
@@ -221,9 +224,9 @@ pub(crate) async fn check_secondary_locks<E: Engine>(
     answer(result, KeySpace::Transactional, |reply| secondary_locks_response(reply, &command.keys))
 }
 
-/// If a response has fewer locks than keys, the client takes the transaction as decided: committed if the response has
-/// a timestamp, and rolled back otherwise. When the executor rejects the command because the caller may not change a
-/// lock, its reply contains only that lock. Such a reply must never reach a client without an error.
+/// Encodes the reply. A client takes a response with fewer locks than keys as final: committed if the response has a
+/// timestamp, and rolled back otherwise. But the executor also replies with a single lock if the caller lacks the
+/// permission to change that lock. Such a reply gets an error, so that the client does not take it for a rollback.
 fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSecondaryLocksResponse {
     match reply {
         SecondaryLocks::AllLocked(locks) => {

@@ -28,7 +28,8 @@ pub(super) const STREAMS: [&str; 3] =
 /// The call that lists the keys for which transactions wait.
 pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
 
-/// The prefix of etcd's KV calls. Their keys stand for state that NoKV also serves through other calls.
+/// The path prefix of etcd's KV calls. Some etcd keys hold PD's global configuration, which needs a higher permission
+/// than other keys. So these calls get a [`RequestScope`], with which their service checks the requested key.
 const ETCD: &str = "/etcdserverpb.KV/";
 
 /// Calls whose required permission depends on the request. Their service checks the permission and audits the outcome.
@@ -36,7 +37,8 @@ const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedS
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 
-/// This call needs a scope, because it can check permissions on keys ahead of a command that will need them.
+/// A step of replication to a standby. The call gets a [`RequestScope`], because a request with `needs_all_keys` is
+/// denied unless the caller may read and write all transactional keys.
 const STANDBY_STEP: &str = "/nokvpb.Standby/Step";
 /// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
 const REPLICATING: [&str; 3] =
@@ -61,8 +63,8 @@ impl Admission {
         Self { access, node, audit, usages: Usages::default() }
     }
 
-    /// Admits a request, and returns its scope. A call that needs no further check may get no scope. If its handler
-    /// requests a scope anyway, [`RequestScope::of`] rejects the request.
+    /// Admits a request, and returns its scope, with which the handler checks the caller's permissions on keys. A call
+    /// that needs no such check may get no scope. If its handler asks for one, [`RequestScope::of`] fails.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `PERMISSION_DENIED` or `RESOURCE_EXHAUSTED`, with advice in the message. `UNIMPLEMENTED` for
@@ -80,7 +82,7 @@ impl Admission {
         let revision = {
             let rules = self.access.rules();
             if !rules.is_enabled() {
-                // Access control may be enabled while a stream is still open.
+                // A stream keeps its caller's identity, because access control may be enabled while it is open.
                 let is_stream = STREAMS.contains(&path);
                 return Ok(Some(if is_stream {
                     RequestScope::user(principal())
@@ -88,8 +90,8 @@ impl Admission {
                     RequestScope::unrestricted()
                 }));
             }
-            // The table of users comes from placement, which cannot elect a leader unless its members reach each other.
-            // With `--tls accept`, the members may have no certificates yet.
+            // Admit calls between nodes before the table of users is loaded. The table comes from placement, whose
+            // members need these calls to elect a leader. With `--tls accept`, they may have no certificates yet.
             if !rules.is_known() && peer.may_act_as_node() && super::is_of_nodes(path) {
                 return Ok(None);
             }
@@ -174,7 +176,7 @@ fn call_of(request: &Request<Body>) -> String {
     if needs_at(path, request.method()).is_some() { call } else { as_key(call) }
 }
 
-/// True if a user with the permission `monitor` and no grants may make the call at `path`. For the simulator.
+/// True if the permission `monitor`, without access to any key, allows the call at `path`. The simulator uses this.
 #[doc(hidden)]
 pub fn monitor_may_call(path: &str) -> bool {
     matches!(needs_of(path), Some(Needs::User | Needs::Right(Right::Monitor)))

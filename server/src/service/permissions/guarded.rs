@@ -100,9 +100,9 @@ impl<E: Engine> GuardedExecutor<E> {
         Self { executor }
     }
 
-    /// The executor for a handler that accesses only one range of user keys. A long-running handler calls this method
-    /// again for each batch, so that a revoked permission takes effect. Rate limits are not applied, and the handler
-    /// must not return locks that name keys outside the range.
+    /// Checks the caller's permission for one range of user keys, and returns the executor. A long-running handler
+    /// calls this method again for each batch, so that a revoked permission takes effect. Rate limits are not applied.
+    /// The handler must not return locks that name keys outside the range.
     ///
     /// # Errors
     /// As [`RequestScope::check_range`].
@@ -158,7 +158,8 @@ impl<E: Engine> GuardedExecutor<E> {
         call.measure(scope, summary, with_next_leader(raftstore, scope, self.serve(scope, request, handler)))
     }
 
-    /// The executor for destroying a range. The outcome of the check is always audited.
+    /// Checks that the caller may write the range of an UnsafeDestroyRange, and returns the executor. The audit log
+    /// records the outcome even if the request is allowed.
     ///
     /// # Errors
     /// As [`RequestScope::check_range`].
@@ -263,7 +264,7 @@ fn admitted<'a, Q: Guarded + Message, A: Revealing>(
 /// The name of a call in the audit log, from the name of its request's type.
 fn call_name(request: &str) -> &str {
     match request.rsplit("::").next().unwrap_or_default() {
-        // `coprocessor.Request`.
+        // Only the type `coprocessor.Request` has this name.
         "Request" => "Coprocessor",
         name => name.trim_end_matches("Request"),
     }

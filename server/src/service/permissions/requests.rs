@@ -134,8 +134,8 @@ guarded! {
         kvrpcpb::BatchRollbackRequest: |it| &it.keys,
         kvrpcpb::PessimisticRollbackRequest: |it| &it.keys,
         kvrpcpb::CheckSecondaryLocksRequest: |it| &it.keys,
-        // A request without keys covers all locks of a transaction in the region. `Authorized` leaves the locks that
-        // the caller may not change.
+        // A ResolveLock without keys passes this check, and covers all locks of a transaction in the region. The
+        // executor then skips the locks that the caller may not change.
         kvrpcpb::ResolveLockRequest: |it| &it.keys,
         kvrpcpb::CleanupRequest: |it| [&it.key],
         kvrpcpb::TxnHeartBeatRequest: |it| [&it.primary_lock],

@@ -66,7 +66,8 @@ impl RequestScope {
         self.client
     }
 
-    /// Marks the client as foreign. For protocols that NoKV's Rust client does not use.
+    /// Marks the client as not being NoKV's Rust client. Services call this for protocols that the Rust client does not
+    /// use, so that NoKV's reserved keys stay hidden.
     pub(in crate::service) fn of_foreign_client(self) -> Self {
         Self { client: self.client.max(ClientKind::Foreign), ..self }
     }
@@ -74,7 +75,8 @@ impl RequestScope {
     /// The scope that a request was given when [`GrpcServer`](crate::service::GrpcServer) admitted it.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` if the request has no scope, because it was not admitted or `admit.rs` gives its call none.
+    /// `PERMISSION_DENIED` if the request has no scope. Either the request bypassed admission, or `admit.rs` does not
+    /// create a scope for this call.
     pub fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let scope = Self::attached_to(request.extensions()).ok_or_else(|| Status::permission_denied(NOT_ADMITTED))?;
         Ok(Self { client: client_kind(request), ..scope })
@@ -125,7 +127,8 @@ impl RequestScope {
             .inspect_err(|denial| principal.note_call(known.rights.user(), call, denial.message()))
     }
 
-    /// The user whose limits apply to a service safe point; `None` if no limits apply to the caller.
+    /// Checks that the caller may set a service safe point. Returns the user's name if the per-user limits on such safe
+    /// points apply, and `None` if the caller is unrestricted or has the permission `operate`.
     ///
     /// # Errors
     /// As [`RequestScope::check_right`], if the user lacks the permission `operate` and may read no key.

@@ -100,7 +100,7 @@ fn answered<A: Answer + Refusable>(result: Result<A, Status>, wrap: impl FnOnce(
             let answer = match status.code() {
                 // The request is valid, and another node may serve it, so the client should retry.
                 Code::Unavailable => A::refused(busy(text)),
-                // A key error would tell the client that the transaction is not committed.
+                // The outcome is unknown. A key error would tell the client that the transaction is not committed.
                 Code::Unknown => A::refused(undetermined(text)),
                 _ => A::because(text),
             };

@@ -92,8 +92,8 @@ pub struct TikvService<E: Engine> {
 
 impl<E: Engine> TikvService<E> {
     /// Creates the service for `executor` and the regions of `admin`. When `stopping` becomes true, each stream
-    /// responds to the requests that it has read, and then ends. Requests that are passed to the service directly are
-    /// unrestricted.
+    /// responds to the requests that it has read, and then ends. A request that is passed to the service directly, and
+    /// not through the router, gets no permission checks.
     pub fn new(
         executor: Executor<E>,
         admin: RegionAdmin<E>,
@@ -106,7 +106,7 @@ impl<E: Engine> TikvService<E> {
         Self { dispatch, scopes: ScopeSource::Owner, admin, health, doorkeeper: None, stopping }
     }
 
-    /// The watch whose state clients get as health feedback.
+    /// The stall detector of this store, whose state is sent to clients as health feedback.
     pub(crate) fn stall_watch(&self) -> StallWatch {
         self.health.stall.clone()
     }
@@ -171,7 +171,8 @@ async fn drive<I, S, F>(
     S: FnMut(u64, Option<Cmd>) -> F,
     F: Future<Output = (u64, Answered)> + Unpin,
 {
-    // An error from `stop` means that the node is gone, which also stops the stream.
+    // The stream stops reading when the node stops, which includes an error from `stop`. It also stops reading when the
+    // connection must end, for example because the peer's certificate is no longer valid.
     let ended = current().and_then(|connection| Some(connection.peer()?.ended()));
     let mut stopped = pin!(async move {
         let ended = async { ended?.await };
@@ -205,7 +206,7 @@ async fn drive<I, S, F>(
             return Poll::Ready(());
         }
         if work.can_begin() {
-            // Responses that were sent, or are held for the standby, have freed capacity.
+            // More requests can start, because responses were sent or now only wait for the standby. Poll again.
             cx.waker().wake_by_ref();
         }
         Poll::Pending
@@ -309,7 +310,7 @@ macro_rules! service {
             ) -> Replied<UnsafeDestroyRangeResponse> {
                 let Dispatch { executor, calls, cluster } = self.dispatch.as_ref();
                 if let Err(error) = cluster.check(request.get_ref().context.as_ref()) {
-                    // Clients read no region error in this response.
+                    // Clients ignore `region_error` in this response, so the message goes into `error`.
                     return Ok(Response::new(UnsafeDestroyRangeResponse { error: error.message, region_error: None }));
                 }
                 let scope = self.scopes.scope_of(&request)?;

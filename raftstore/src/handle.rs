@@ -216,8 +216,8 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.disks().note(self.store_id(), is_low);
     }
 
-    /// Sets the disk space that a nearly full store may use to receive snapshots that are smaller than the replicas
-    /// they replace (see `shrinking.rs`). Each such snapshot reduces the budget, so the node calls this after every
+    /// A nearly full store frees space by replacing replicas with smaller snapshots (see `shrinking.rs`). Sets the
+    /// budget for receiving those snapshots. Each snapshot uses some of the budget, so the node resets it after every
     /// disk check.
     #[doc(hidden)]
     pub fn note_room(&self, bytes: u64) {

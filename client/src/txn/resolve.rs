@@ -313,9 +313,9 @@ impl Client {
             current_ts: now.0,
             rollback_if_not_exist: true,
             resolving_pessimistic_lock: are_pessimistic,
-            // Only a pessimistic lock can name a former primary key, so only then must the store verify the key. The
-            // flag stays off for prewritten locks, because it would keep stores of earlier releases from rolling back a
-            // stale pessimistic lock on the primary key.
+            // A pessimistic transaction may change its primary, so the store must verify the primary that a lock names.
+            // For prewritten locks the flag stays off: with the flag, stores of earlier releases keep a stale
+            // pessimistic lock on the primary key.
             verify_is_primary: are_pessimistic && !failpoint::is_on(TRUST_STALE_PRIMARY),
             ..Default::default()
         };

@@ -55,7 +55,8 @@ impl<E: Engine> Executor<E> {
         self.admission.history.lineage.is_some()
     }
 
-    /// Returns a write conflict on all keys if the transaction `start_ts` may have read data that is now lost.
+    /// If the transaction `start_ts` may have read data that is now lost, treats every key as restored since then. The
+    /// transaction's writes then fail with a write conflict.
     pub(super) async fn lost_keys(
         &self,
         permit: &Permit,

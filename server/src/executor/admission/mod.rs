@@ -121,6 +121,7 @@ impl<E: Engine> Executor<E> {
     ///
     /// One request may be admitted several times, and a range deletion passes only its first key. Garbage collection,
     /// restores and replication do not call this function; they pass the rules when they take their view.
+    /// Commits and rollbacks are admitted here too, so a rejection of those commands leaves their locks in place.
     pub(super) async fn admit_write<'k>(
         &self,
         context: &RequestContext,

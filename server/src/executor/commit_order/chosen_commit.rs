@@ -106,9 +106,8 @@ impl CommitOrder {
         }
     }
 
-    /// Waits until the oracle has passed the newest commits of the keys that `command` has prewritten without a
-    /// conflict check. A store may have chosen such a commit timestamp itself. Without the wait, the oracle could give
-    /// the same timestamp to this transaction.
+    /// `command` may have prewritten keys without a conflict check, and a store may have chosen the timestamp of their
+    /// newest commit. Waits until the oracle has passed that timestamp, so that `command` cannot commit at it too.
     pub(super) async fn pass_unchecked_records(&self, command: &Prewrite) -> Result<(), RegionError> {
         let unchecked = command.mutations.iter().filter(|mutation| mutation.guard == KeyGuard::OtherKey);
         let newest = unchecked.map(|mutation| self.newest_records.newest(&mutation.key)).max();

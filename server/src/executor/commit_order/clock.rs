@@ -31,11 +31,11 @@ const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The oracle's clock may drift behind this machine's clock by one part in this number.
 const DRIFT_DIVISOR: i64 = 2_000;
-/// An oracle that is ahead of its own wall clock slows down by one part in this number.
+/// While its timestamps are ahead of the wall clock, the oracle advances 1/8 more slowly than real time.
 const SLOWDOWN_DIVISOR: u32 = 8;
 /// For this long after a response, no other placement leader can take over, so the clock is certain to advance.
 const CERTAIN_FOR: Duration = Duration::from_millis(50);
-/// The offset before the first response.
+/// The value of `ClusterClock::offset_us` while the oracle has not responded yet.
 const UNKNOWN: i64 = i64::MIN;
 
 /// The oracle's clock, estimated from its last response and the time since then. The resolved-timestamp worker

@@ -44,9 +44,9 @@ impl Reads {
     }
 }
 
-/// A client's sequence number for its reads of the newest version; 0 = untagged. A prewrite with a tag declares that
-/// the client's reads up to that tag ended before the commit timestamp was allocated. Those reads therefore do not
-/// force a later commit timestamp.
+/// A client numbers its reads that have no timestamp with tags; 0 = no tag. A prewrite with tag N declares that the
+/// reads up to N ended before its commit timestamp was allocated. The commit is already ordered after those reads, so
+/// its timestamp need not be raised.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTag(pub(crate) u64);
 
@@ -68,7 +68,7 @@ struct Slot {
 #[derive(Debug, Default)]
 struct OfRegion {
     whole: Reads,
-    /// Encoded bounds; the oldest first.
+    /// Recent range reads as (encoded start, encoded end, reads), oldest first. Older ranges are merged into `whole`.
     ranges: VecDeque<(Bytes, Bytes, Reads)>,
     /// The timestamp up to which a change feed, a backup or a standby may have copied the region.
     copied: Timestamp,

@@ -197,11 +197,12 @@ async fn without_ids_nothing_is_split_and_the_state_says_so() {
 #[tokio::test]
 async fn a_busy_region_is_split_where_its_load_halves_and_a_quiet_one_where_its_data_does() {
     let rig = Rig::start().await;
-    rig.fill(0..100).await;
+    // Only raw keys that differ in their first eight bytes are split by load.
+    rig.fill_as(Cf::Raw, 0..100, |number| format!("k{number:06}").into()).await;
     let admin = rig.splitter(true, 99).admin;
     let epoch = |version| RegionEpoch { conf_ver: 1, version };
     let read = |key: u32| {
-        let key = format!("key {key:06}");
+        let key = format!("k{key:06}");
         rig.raftstore.with_load(RegionId(1), |load| load.read(1, || std::iter::once(key.as_bytes()))).unwrap();
     };
     rig.raftstore.with_load(RegionId(1), RegionLoad::watch).unwrap();
@@ -214,11 +215,11 @@ async fn a_busy_region_is_split_where_its_load_halves_and_a_quiet_one_where_its_
     (0..10_000).for_each(|number| read(90 + number * 7_919 % 10));
     split_in_half(&admin, RegionId(1), epoch(1)).await.unwrap();
     let starts = rig.starts();
-    assert!(("key no. 000093".."key no. 000098").contains(&starts[1].as_str()), "{starts:?}");
+    assert!(("k000092".."k000098").contains(&starts[1].as_str()), "{starts:?}");
 
     // Nobody watches the new region; the old one forgot what was asked of both.
     rig.lead_all().await;
     split_in_half(&admin, RegionId(1), epoch(2)).await.unwrap();
     let starts = rig.starts();
-    assert!(("key no. 000040".."key no. 000055").contains(&starts[1].as_str()), "{starts:?}");
+    assert!(("k000040".."k000055").contains(&starts[1].as_str()), "{starts:?}");
 }

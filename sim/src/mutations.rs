@@ -48,7 +48,7 @@ pub const MUTATIONS: [Mutation; 160] = [
     mutation(failpoint::VOTE_RIGHT_AFTER_RESTART, "raftstore: peer", 500),
     mutation(failpoint::LEASE_TOO_LONG, "raftstore: config", 30),
     mutation(failpoint::TRUST_STOPPED_CLOCK, "raftstore: time", 200),
-    mutation(failpoint::KEEP_LEASE_AT_TRANSFER, "raftstore: transfer", 200),
+    mutation(failpoint::KEEP_LEASE_AT_TRANSFER, "transfers*", 200),
     mutation(failpoint::REUSE_READ_CONTEXT, "raftstore: read", 3_000),
     mutation(failpoint::ANSWER_BEFORE_COMMIT, "raftstore: propose", 10),
     mutation(failpoint::COMPACT_LOG_BEFORE_SYNC, "engine: separate raft log", 2_000),

@@ -107,41 +107,55 @@ async fn a_write_that_arrives_after_a_scan_of_locks_commits_above_the_scan() {
     assert!(found[0].min_commit_ts > scan.max_ts, "{found:?}");
 }
 
-/// An oracle that never responds, and counts its calls.
-#[derive(Default)]
-struct Hung(AtomicUsize);
+/// An oracle that responds to its first `responses` requests, and then hangs.
+struct Hanging {
+    oracle: Oracle,
+    responses: usize,
+    requests: AtomicUsize,
+}
 
-impl TimestampOracle for Hung {
+impl TimestampOracle for Hanging {
     fn timestamps(&self, count: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
-        self.0.fetch_add(1, Ordering::SeqCst);
-        Silent.timestamps(count)
+        match self.requests.fetch_add(1, Ordering::SeqCst) < self.responses {
+            true => self.oracle.timestamps(count),
+            false => Silent.timestamps(count),
+        }
     }
 }
 
+/// Runs a prewrite under a new leader. Returns whether its key is latched when the oracle hangs, or `None` if the
+/// prewrite needs at most `responses` responses.
+async fn is_latched_when_the_oracle_hangs(commit_by: CommitBy, is_blind: bool, responses: usize) -> Option<bool> {
+    let after_split = |region: &mut Region| region.region_epoch = Some(RegionEpoch { conf_ver: 1, version: 2 });
+    let rig = Rig::start_with_regions(ExecutorOptions::default(), after_split).await;
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    let start_ts = Timestamp::compose(1_000_000_000_000, 0).0;
+    let oracle = Arc::new(Hanging { oracle: Oracle(start_ts.into()), responses, requests: AtomicUsize::new(0) });
+    let owner = rig.executor.clone().with_oracle(oracle.clone());
+    let (executor, at, key) = (owner.unrestricted(), context(1), Key::encode(b"a"));
+    let (command, terms) =
+        (Prewrite { commit_by, ..prewrite(&["a"], start_ts) }, PrewriteTerms { is_blind, ..PrewriteTerms::default() });
+    let mut running = executor.prewrite_with(&at, command, &terms).boxed();
+    while running.as_mut().now_or_never().is_none() {
+        if oracle.requests.load(Ordering::SeqCst) > responses {
+            return Some(owner.latch([key.as_encoded()].into_iter()).now_or_never().is_none());
+        }
+        tokio::task::yield_now().await;
+    }
+    None
+}
+
 #[tokio::test]
-async fn a_prewrite_holds_no_latch_while_it_waits_for_placement() {
+async fn a_prewrite_holds_no_latch_during_any_of_its_requests_to_placement() {
     let is_async = CommitBy::Async { secondaries: Vec::new() };
     for (commit_by, is_blind) in
         [(CommitBy::TwoPhases, false), (is_async, false), (CommitBy::OnePhase, false), (CommitBy::OnePhase, true)]
     {
-        let after_split = |region: &mut Region| region.region_epoch = Some(RegionEpoch { conf_ver: 1, version: 2 });
-        let rig = Rig::start_with_regions(ExecutorOptions::default(), after_split).await;
-        rig.raftstore.cluster_version().assume(Version::CURRENT);
-        let oracle = Arc::new(Hung::default());
-        let owner = rig.executor.clone().with_oracle(oracle.clone());
-        let command = Prewrite { commit_by, ..prewrite(&["a"], Timestamp::compose(1_000_000_000_000, 0).0) };
-        let (executor, at, key) = (owner.unrestricted(), context(1), Key::encode(b"a"));
-        let terms = PrewriteTerms { is_blind, ..PrewriteTerms::default() };
-        let mut waiting = executor.prewrite_with(&at, command.clone(), &terms).boxed();
-        // Between two polls the prewrite waits for the oracle, until its last call times out.
-        let mut waits = 0;
-        while waiting.as_mut().now_or_never().is_none() {
-            let latch = owner.latch([key.as_encoded()].into_iter()).now_or_never();
-            assert!(latch.is_some(), "{command:?}");
-            waits += usize::from(oracle.0.load(Ordering::SeqCst) > 0);
-            drop(latch);
-            tokio::time::sleep(Duration::from_millis(10)).await;
+        let mut responses = 0;
+        while let Some(is_latched) = is_latched_when_the_oracle_hangs(commit_by.clone(), is_blind, responses).await {
+            assert!(!is_latched, "{commit_by:?}, blind: {is_blind}, after {responses} responses");
+            responses += 1;
         }
-        assert!(waits > 0, "{command:?}");
+        assert!(responses > 0, "{commit_by:?} never called the oracle");
     }
 }

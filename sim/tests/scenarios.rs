@@ -65,3 +65,9 @@ fn placement_holds_for_a_few_seeds(part: Part) {
         assert!(moved > 0, "placement moved nothing in {}", scenario.name);
     }
 }
+
+/// In some seeds a voter responds to the probe of the isolated leader, but its Raft messages to that leader are lost.
+#[test]
+fn writes_resume_beside_a_broken_link() {
+    (44..56).for_each(|seed| passes(seed, scenario("broken_link_five_stores"), 20));
+}

@@ -47,6 +47,7 @@ impl LastHeartbeat {
         (link, book): (&PlacementLink, &AddressBook),
         log: &Logger,
     ) {
+        let mut attempt = 0;
         while !failpoint::is_on(LEAD_WITHOUT_PLACEMENT) {
             sleep(CHECK_EVERY).await;
             if self.0.lock().elapsed() < SILENCE_MIN {
@@ -70,11 +71,13 @@ impl LastHeartbeat {
                 let is_voter =
                     |store: &&StoreId| region.peer_on(**store).is_some_and(|it| it.role() == PeerRole::Voter);
                 let candidates: Vec<_> = connected.iter().filter(is_voter).collect();
-                // The region's id spreads the leaders over the candidates. A failed transfer is retried.
-                let to = candidates.get((region.id as usize).checked_rem(candidates.len())?)?;
+                // The region's id spreads the leaders over the candidates. Each attempt takes the next candidate,
+                // because a store that responds to the probe may still be unable to send Raft messages here.
+                let to = candidates.get((region.id as usize).wrapping_add(attempt).checked_rem(candidates.len())?)?;
                 Some(raftstore.transfer_leader(region.region_id(), Some(**to)))
             });
             join_all(transfers).await;
+            attempt += 1;
         }
     }
 }

@@ -29,7 +29,7 @@ pub struct Config {
     /// lower limit rises with that time, up to 16. Default 256: practically none waits.
     pub entries_under_way_max: u64,
     /// Longest time for which proposals wait for the commit of the raft loop's previous batch, so that they share the
-    /// next sync. They wait only behind a batch of several regions with round trips below 1 ms. Saves CPU, costs
+    /// next sync. They wait only behind a batch of several writes with round trips below 1 ms. Saves CPU, costs
     /// latency. Default 0.
     pub sync_interval: Duration,
     /// Time for which entries may be kept from followers that no majority needs, and followers may take to apply what

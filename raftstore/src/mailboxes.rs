@@ -10,7 +10,7 @@ use nokv_transport::RegionId;
 use parking_lot::Mutex;
 
 use crate::message::{Mailbox, Refused, StoreMessage};
-use crate::read_delegate::{ReadDelegate, ReadDelegates};
+use crate::read_delegate::ReadDelegates;
 use crate::store::Job;
 
 /// A sentinel that turns `StoreMessage::Cleared` into the signal "take your recovery jobs from `Mailboxes::jobs`". The
@@ -39,16 +39,12 @@ pub struct Mailboxes {
 }
 
 /// A guard for a proposal that was queued without waking the raft loop. Dropping the guard wakes the loop, unless the
-/// proposal must wait for uncommitted entries anyway, or this thread will wake the loop after further proposals.
-pub(crate) struct WakeOnDrop<'a> {
-    mailbox: &'a Mailbox,
-    delegate: Option<Arc<ReadDelegate>>,
-}
+/// proposal must wait for the loop's batch in flight anyway, or this thread will wake the loop after further proposals.
+pub(crate) struct WakeOnDrop<'a>(&'a Mailbox);
 
 impl Drop for WakeOnDrop<'_> {
     fn drop(&mut self) {
-        let is_full = || self.delegate.as_ref().is_some_and(|delegate| delegate.is_pipeline_full());
-        self.mailbox.wake_unless(|| is_full() || self.mailbox.is_paced() || self.mailbox.postpone_wake());
+        self.0.wake_unless(|| self.0.is_paced() || self.0.postpone_wake());
     }
 }
 
@@ -105,11 +101,10 @@ impl Mailboxes {
     }
 
     /// Queues a proposal for `region`. Dropping the returned guard wakes the loop, unless the proposal has to wait for
-    /// entries in flight. In that case, the commit of those entries wakes the loop.
+    /// the batch in flight. In that case, the commit of that batch wakes the loop.
     pub(crate) fn offer_proposal(&self, region: RegionId, message: StoreMessage) -> Result<WakeOnDrop<'_>, Refused> {
-        let delegate = self.delegates.get(region).ok();
-        let mailbox = delegate.as_ref().map_or_else(|| self.of(region), |delegate| self.of_loop(delegate.slot()));
-        mailbox.offer_unless(message, || true).map(|()| WakeOnDrop { mailbox, delegate })
+        let mailbox = self.of(region);
+        mailbox.offer_unless(message, || true).map(|()| WakeOnDrop(mailbox))
     }
 
     /// Saves a message for a region that has no peer in the calling loop, `slot`. The loop that later creates the peer

@@ -251,12 +251,12 @@ impl ReadDelegate {
 
     /// Sets the flag that [`ReadDelegate::is_pipeline_full`] returns. Only the raft loop may call this.
     pub fn set_pipeline_full(&self, is_full: bool) {
-        self.pipeline_full.store(is_full, Ordering::SeqCst);
+        self.pipeline_full.store(is_full, Ordering::Relaxed);
     }
 
     /// Whether the number of uncommitted entries is at its limit, so that new proposals wait for a commit.
     pub fn is_pipeline_full(&self) -> bool {
-        self.pipeline_full.load(Ordering::SeqCst)
+        self.pipeline_full.load(Ordering::Relaxed)
     }
 
     /// Publishes whether too few members have free disk space.

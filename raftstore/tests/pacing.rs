@@ -33,9 +33,11 @@ fn wait_behind(cluster: &mut Cluster, regions: &[u8]) -> Duration {
 }
 
 #[test]
-fn a_proposal_waits_for_the_commit_of_a_batch_of_several_regions() {
-    let wait = wait_behind(&mut four_regions(), &[1, 2, 3]);
-    assert!((STEP..=Duration::from_millis(2)).contains(&wait), "{wait:?} with a round trip of 2 ms");
+fn a_proposal_waits_for_the_commit_of_a_batch_of_several_writes() {
+    for regions in [[1, 2, 3], [1, 1, 1]] {
+        let wait = wait_behind(&mut four_regions(), &regions);
+        assert!((STEP..=Duration::from_millis(2)).contains(&wait), "{wait:?} with a round trip of 2 ms");
+    }
     assert_eq!(wait_behind(&mut four_regions(), &[1, 2]), Duration::ZERO);
 }
 

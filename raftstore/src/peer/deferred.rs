@@ -6,6 +6,7 @@
 //! immediately if anything other than writes is in flight. `store/deferral.rs` decides for all regions whether to
 //! defer, and which followers form the quorum.
 
+use nokv_engine::failpoint;
 use nokv_proto::metapb::PeerRole;
 use nokv_transport::{PeerId, StoreId};
 use raft::ProgressState;
@@ -18,6 +19,10 @@ use crate::log_cache::entry_bytes;
 use crate::ready_batch::ReadyBatch;
 use crate::store::{Deferral, release_for, release_interval};
 use crate::{MonotonicTime, RegionExt as _};
+
+/// A planted bug: a leader merges two deferred appends whose entries are not consecutive.
+#[doc(hidden)]
+pub const JOIN_APPENDS_ACROSS_GAPS: &str = "join deferred appends across a gap";
 
 /// An append of at least this size is not deferred. A larger one would save little and stall the follower's raft loop.
 const JOINED_BYTES_MAX: u64 = 64 << 10;
@@ -151,7 +156,8 @@ fn bytes(message: &Message) -> u64 {
 /// Otherwise, returns both unchanged.
 fn join(before: Message, mut next: Message, bytes_max: u64) -> (Option<Message>, Message) {
     let end = before.index + before.entries.len() as u64;
-    if before.term != next.term || next.index != end || bytes(&before) + bytes(&next) > bytes_max {
+    let is_consecutive = next.index == end || failpoint::is_on(JOIN_APPENDS_ACROSS_GAPS);
+    if before.term != next.term || !is_consecutive || bytes(&before) + bytes(&next) > bytes_max {
         return (Some(before), next);
     }
     let mut joined = before;

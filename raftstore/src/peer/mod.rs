@@ -70,6 +70,7 @@ use reads::Reads;
 use senders::Senders;
 use written_state::WrittenState;
 
+pub use deferred::JOIN_APPENDS_ACROSS_GAPS;
 pub use members::tombstone_message;
 pub use ready::is_first_contact;
 pub use rollback_merge::TargetSeen;

@@ -57,11 +57,11 @@ impl Peer {
         let log = &self.raw.raft.raft_log;
         self.delegate.set_progress(self.apply.index(), log.committed, log.last_index());
         self.delegate.set_followers_committed(self.followers_committed());
+        self.delegate.set_pipeline_full(self.is_pipeline_full());
     }
 
     /// This peer leads no longer: whoever waits here is notified.
     pub(super) fn abandon_leadership(&mut self) {
-        self.delegate.set_pipeline_full(false);
         let not_leader = self.not_leader();
         self.proposals.abandon(&not_leader);
         self.reads.refuse(&not_leader);

@@ -67,7 +67,7 @@ impl Peer {
 
     /// Whether the number of uncommitted entries has reached its limit. Proposals that arrive while the pipeline is
     /// full are batched into one entry, because each entry costs every replica a write, a sync and a message.
-    fn is_pipeline_full(&self) -> bool {
+    pub(super) fn is_pipeline_full(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         self.leads() && log.last_index() - log.committed >= self.round_trip.entries_max(&self.config)
     }
@@ -92,11 +92,6 @@ impl Peer {
     /// Whether there are queued proposals that should be proposed now.
     pub(super) fn has_due_proposals(&self) -> bool {
         self.proposals.is_due(self.config.entry_bytes_target, || !self.is_pipeline_full())
-    }
-
-    /// Publishes whether the pipeline is full. While it is full, new proposals do not wake the raft loop.
-    pub(super) fn publish_pipeline_full(&self) {
-        self.delegate.set_pipeline_full(self.is_pipeline_full());
     }
 
     /// Passes the queued proposals to Raft, as entries of about the target size. Call `observe` first, which fails the

@@ -38,7 +38,6 @@ impl Peer {
     fn collect_ready(&mut self, now: MonotonicTime, batch: &mut ReadyBatch) -> Result<(), StoreError> {
         self.observe();
         self.flush_proposals(now, &mut batch.deferral);
-        self.publish_pipeline_full();
         self.request_read_index(now);
         if let Some((index, term)) = self.apply.take_compaction() {
             self.raw.mut_store().compact(index, term, &mut batch.log);
@@ -86,7 +85,6 @@ impl Peer {
             self.round_trip.committed(self.raw.raft.raft_log.committed, self.now);
         }
         self.publish_lease();
-        self.publish_pipeline_full();
         self.publish_progress();
     }
 

@@ -23,7 +23,7 @@ pub(crate) struct Deferral {
     /// The number of writes that have arrived since the last entry was proposed.
     pub(super) arrived: usize,
     /// The smoothed number of writes per batch. See [`Deferral::note_proposed`].
-    writes: usize,
+    pub(super) writes: usize,
     /// Stores that were late with an acknowledgement, the most recent last.
     late: Vec<StoreId>,
     /// The ranking has changed, so what was deferred under the earlier ranking is due.

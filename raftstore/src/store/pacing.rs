@@ -1,5 +1,5 @@
 //! Pacing keeps one batch of proposals in flight per raft loop. Proposals that arrive in the meantime form the next
-//! batch, so that different regions share syncs, network frames and wake-ups.
+//! batch, so that writes share log entries, syncs, network frames and wake-ups, within a region and across regions.
 //!
 //! A waiting proposal is already queued in its peer. Pacing only postpones the peer's visit by `Store::collect`, so a
 //! visit for any other reason proposes the write earlier.
@@ -12,9 +12,10 @@ use super::Store;
 use crate::MonotonicTime;
 use crate::peer::Peer;
 
-/// A batch that covers fewer regions does not delay later proposals. Either the load is light, or each region already
-/// batches its own writes.
-const REGIONS_MIN: usize = 3;
+/// A batch of fewer writes does not delay later proposals, because the load is light.
+const WRITES_MIN: usize = 3;
+/// The number of entries of a batch whose commit is watched. With several, one slow region does not delay the others.
+const WATCHED_MAX: usize = 3;
 
 /// The batch in flight, and the regions that wait for it.
 ///
@@ -38,7 +39,7 @@ impl Pacing {
 
     /// Records the entry that `peer` proposed during its visit, if any.
     pub(super) fn watch(&mut self, peer: &Peer, last_index_before: u64) {
-        if self.until.is_none() && self.entries.len() < REGIONS_MIN {
+        if self.until.is_none() && self.entries.len() < WATCHED_MAX {
             let proposed = peer.paced_index().filter(|last| *last > last_index_before);
             self.entries.extend(proposed.map(|last| (peer.region_id(), last)));
         }
@@ -46,13 +47,13 @@ impl Pacing {
 }
 
 impl Store {
-    /// Makes later proposals wait if this iteration has proposed entries in enough regions. Called after all visits.
+    /// Makes later proposals wait if this iteration has proposed enough writes. Called after all visits.
     pub(super) fn begin_batch(&mut self, now: MonotonicTime) {
         if self.pacing.until.is_some() {
             return;
         }
         let wait = self.sync_interval();
-        if self.pacing.entries.len() == REGIONS_MIN && !wait.is_zero() {
+        if !self.pacing.entries.is_empty() && self.deferral.writes >= WRITES_MIN && !wait.is_zero() {
             self.pacing.until = Some(now + wait);
             self.context.mailboxes.of_loop(self.context.slot).set_paced(true);
         } else {

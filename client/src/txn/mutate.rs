@@ -72,12 +72,14 @@ impl CommitTs {
         Some(mutate_context(read_tag))
     }
 
+    /// True if each prewrite response must report the lowest safe commit timestamp.
+    pub(super) fn needs_safe_bound(self) -> bool {
+        matches!(self, CommitTs::AtLeast { .. }) || matches!(self, CommitTs::Given(commit_ts) if commit_ts.is_counter())
+    }
+
     /// The context of the prewrites. With a context, each store returns the lowest safe commit timestamp.
     pub(super) fn prewrite_context(self) -> Option<Context> {
-        match self {
-            CommitTs::Given(commit_ts) if commit_ts.is_counter() => Some(mutate_context(0)),
-            _ => self.context(),
-        }
+        self.needs_safe_bound().then(|| self.context().unwrap_or_else(|| mutate_context(0)))
     }
 }
 

@@ -173,7 +173,7 @@ impl Client {
         };
         if response.errors.is_empty() {
             let mut responses = responses.lock();
-            if transaction.commit_ts.prewrite_context().is_some() {
+            if transaction.commit_ts.needs_safe_bound() {
                 responses.record_safe_bound(&response);
             } else if response.one_pc_commit_ts > 0 {
                 responses.committed = Some(Timestamp(response.one_pc_commit_ts));

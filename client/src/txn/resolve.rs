@@ -42,7 +42,7 @@ enum TxnStatus {
     Lapsed,
     /// The transaction may still commit. The value is the remaining time to live of its primary lock.
     Alive(Duration),
-    /// The status was not checked, because the locks are secondary locks that were first seen only a moment ago. Their
+    /// The status was not checked, because the locks are secondary locks that were first seen very recently. Their
     /// primary lock may not be written yet. See [`crate::Options::secondary_grace`].
     Fresh,
 }

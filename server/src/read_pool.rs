@@ -42,7 +42,7 @@ struct Shared {
 
 /// Whether a job is the first of its read. Only that one can be refused, so that no finished work is thrown away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum ReadStage {
     New,
     Continued,
 }
@@ -107,26 +107,26 @@ impl ReadPool {
     /// [`RegionError::ServerIsBusy`] if too many reads wait.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        admission: Admission,
+        stage: ReadStage,
         job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
     ) -> Result<T, RegionError> {
-        self.submit(admission, None, job).await
+        self.submit(stage, None, job).await
     }
 
     /// As [`ReadPool::run`], for a job that keeps its thread for a whole region. Such jobs leave one thread of a pool
     /// of several to the others.
     pub(crate) async fn run_unbroken<T: Send + 'static>(
         &self,
-        admission: Admission,
+        stage: ReadStage,
         job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
     ) -> Result<T, RegionError> {
-        self.submit(admission, Some(self.0.unbroken.clone()), job).await
+        self.submit(stage, Some(self.0.unbroken.clone()), job).await
     }
 
     /// Runs `job` once it has a permit of `share`, if there is one, and a thread.
     async fn submit<T: Send + 'static>(
         &self,
-        admission: Admission,
+        stage: ReadStage,
         share: Option<Arc<Semaphore>>,
         job: impl FnOnce(&Turn<'_>) -> T + Send + 'static,
     ) -> Result<T, RegionError> {
@@ -135,7 +135,7 @@ impl ReadPool {
             tokio::task::yield_now().await;
             return Ok(job(&Turn { is_cancelled: None }));
         };
-        if admission == Admission::New && metrics.waiting.get() >= WAITING_MAX {
+        if stage == ReadStage::New && metrics.waiting.get() >= WAITING_MAX {
             metrics.rejected.inc();
             return Err(busy(format!("the read pool is full (limit {WAITING_MAX} waiting reads); see --read-threads")));
         }
@@ -241,16 +241,16 @@ mod tests {
         let pool = ReadPool::start(1).unwrap();
         let occupied = pool.occupy().await;
         let order = Arc::new(Mutex::new(Vec::new()));
-        let read = |admission, number| {
+        let read = |stage, number| {
             let order = order.clone();
-            Box::pin(tokio::task::unconstrained(pool.run(admission, move |_| order.lock().push(number))))
+            Box::pin(tokio::task::unconstrained(pool.run(stage, move |_| order.lock().push(number))))
         };
-        let mut reads: Vec<_> = (0..WAITING_MAX).map(|number| read(Admission::New, number)).collect();
-        reads.push(read(Admission::Continued, WAITING_MAX));
+        let mut reads: Vec<_> = (0..WAITING_MAX).map(|number| read(ReadStage::New, number)).collect();
+        reads.push(read(ReadStage::Continued, WAITING_MAX));
         for read in &mut reads {
             assert!(poll_immediate(read).await.is_none());
         }
-        let refused = read(Admission::New, -1).await;
+        let refused = read(ReadStage::New, -1).await;
         assert!(matches!(&refused, Err(RegionError::ServerIsBusy { reason, .. }) if reason.contains("read pool")));
         assert_eq!(pool.0.metrics.rejected.get(), 1);
 
@@ -265,18 +265,18 @@ mod tests {
     #[tokio::test]
     async fn unbroken_jobs_leave_a_thread_to_scans() {
         let pool = ReadPool::start(2).unwrap();
-        let endless = || Box::pin(pool.run_unbroken(Admission::New, |turn| while turn.proceed() {}));
+        let endless = || Box::pin(pool.run_unbroken(ReadStage::New, |turn| while turn.proceed() {}));
         let (mut first, mut second) = (endless(), endless());
         assert!(poll_immediate(&mut first).await.is_none() && poll_immediate(&mut second).await.is_none());
         assert_eq!(pool.waiting(), 1, "the second waits although a thread is idle");
-        assert_eq!(pool.run(Admission::New, |_| 7).await.unwrap(), 7);
+        assert_eq!(pool.run(ReadStage::New, |_| 7).await.unwrap(), 7);
     }
 
     #[tokio::test]
     async fn a_running_job_that_is_given_up_frees_its_thread() {
         let pool = ReadPool::start(1).unwrap();
         let (began, running) = oneshot::channel();
-        let endless = pool.run(Admission::New, |turn| {
+        let endless = pool.run(ReadStage::New, |turn| {
             began.send(()).unwrap();
             while turn.proceed() {}
         });
@@ -284,7 +284,7 @@ mod tests {
             _ = endless => panic!("it was cancelled while it was awaited"),
             began = running => began.unwrap(),
         }
-        let name = pool.run(Admission::New, |_| std::thread::current().name().map(str::to_owned)).await;
+        let name = pool.run(ReadStage::New, |_| std::thread::current().name().map(str::to_owned)).await;
         assert_eq!(name.unwrap().as_deref(), Some("nokv-read"));
     }
 }

@@ -2,10 +2,10 @@
 //! interval one timestamp for all of them, and one request to each other store, whatever the number of regions.
 //!
 //! The request is kvproto's `CheckLeader`: "in these regions and terms, do you follow me?" It carries the timestamps
-//! that the last turn resolved, so a follower is a turn behind. Without such readers a store sends nothing.
+//! that the last round resolved, so a follower is a round behind. Without such readers a store sends nothing.
 //!
-//! A new subscription gets a turn at once, which leaves out the regions that have a resolved timestamp.
-//! While commits wait for a semi-synchronous standby, turns follow each other within milliseconds.
+//! A new subscription gets a round at once, which leaves out the regions that have a resolved timestamp.
+//! While commits wait for a semi-synchronous standby, rounds follow each other within milliseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,9 +26,9 @@ use crate::executor::{Claim, Executor, ResolvedTs};
 
 /// How long the others are waited for; who is later is not counted.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// How long a turn that a new feed asks for waits for other new feeds.
+/// How long a round that a new feed asks for waits for other new feeds.
 const GATHER: Duration = Duration::from_millis(10);
-/// The pause between turns while commits wait for the standby: at least, and for each region, whose feeds all send.
+/// The pause between rounds while commits wait for the standby: at least, and for each region, whose feeds all send.
 const HURRIED_PAUSE_MIN: Duration = Duration::from_millis(4);
 const HURRIED_PAUSE_PER_REGION: Duration = Duration::from_micros(100);
 
@@ -51,7 +51,7 @@ pub struct ResolvedTsWorker<E: Engine> {
 }
 
 impl<E: Engine> ResolvedTsWorker<E> {
-    /// On the regions of `executor`, a turn every `interval`.
+    /// On the regions of `executor`, a round every `interval`.
     pub fn new(executor: Executor<E>, followers: Arc<dyn Followers>, interval: Duration) -> Self {
         Self { executor, followers, interval, resolved: BTreeMap::new() }
     }
@@ -80,7 +80,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
         }
     }
 
-    /// Serves new subscriptions until the next turn for all regions is due.
+    /// Serves new subscriptions until the next round for all regions is due.
     async fn start_feeds_until(&mut self, due: Instant) {
         let executor = self.executor.clone();
         while timeout_at(due, executor.resolved_ts_awaited().notified()).await.is_ok() && !executor.is_hurried() {
@@ -96,7 +96,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
         }
     }
 
-    /// One turn.
+    /// One round.
     pub async fn turn(&mut self) {
         self.executor.look_at_clock().await;
         let claims = self.executor.claim().await;
@@ -156,7 +156,7 @@ impl<E: Engine> ResolvedTsWorker<E> {
         follow
     }
 
-    /// What an earlier turn resolved, as long as the region is the same.
+    /// What an earlier round resolved, as long as the region is the same.
     fn earlier(&self, claim: &Claim) -> Option<ReadState> {
         let resolved = self.resolved.get(&claim.region_id()).filter(|it| it.version == claim.resolved.version)?;
         Some(ReadState { applied_index: resolved.index, safe_ts: resolved.ts.0 })

@@ -1,8 +1,8 @@
-//! The executor's statistics on hot keys and transactions, and the rate limit on writes per key. The statistics are
-//! recorded at the same points as a region's load.
+//! Statistics on hot keys and transactions, and the rate limit on writes per key. The statistics are recorded at the
+//! same places in the code as a region's load statistics.
 //!
-//! The limit applies only to a write that is about to be proposed, so conflicts and repeated requests do not count. The
-//! limit never applies to commits, rollbacks or lock resolution, because these commands release keys.
+//! The rate limit counts only writes that are about to be proposed, so conflicts and duplicate requests do not count.
+//! Commits, rollbacks and lock resolution are never limited, because they release locks.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ impl TxnProgress {
         Self { starts, commits, conflicts }
     }
 
-    /// The request does not name the primary key, but each of its locks does.
+    /// A commit counts only if it includes the primary key. The request does not say which key is the primary, so this
+    /// function reads the primary key from the first key's lock.
     pub(super) fn of_commit(command: &Commit, view: &impl ReadView) -> Self {
         let record = command.keys.first().and_then(|key| view.get(Cf::Lock, key.as_encoded()).ok()?);
         let lock = record.and_then(|record| Lock::decode(&record).ok());
@@ -72,7 +73,7 @@ pub(super) struct Activity {
 }
 
 impl Activity {
-    /// Counts a command that has had no effects.
+    /// Counts a command that has written nothing.
     pub(super) fn unchanged(&self, progress: TxnProgress) {
         count(&self.conflicts, progress.conflicts);
     }
@@ -131,7 +132,7 @@ impl<E: Engine> Executor<E> {
         self.activity.reads.note((kind, context.region_id), keys, &*self.wall_clock_ms);
     }
 
-    /// Failed writes also count, because a key on which most writers fail is hot.
+    /// Records writes in the hot-key statistics. Failed writes count too, because a key on which writers fail is hot.
     pub(super) fn note_writes<'k>(
         &self,
         context: &RequestContext,
@@ -151,7 +152,7 @@ impl<E: Engine> Executor<E> {
         keys: impl IntoIterator<Item = &'k [u8]>,
     ) -> Result<(), RegionError> {
         let Some(limit) = &self.activity.limit else { return Ok(()) };
-        // The clock is read under the lock, so that times arrive in order.
+        // Read the clock under the mutex, so that the limiter sees the times in order.
         let mut limit = limit.lock();
         limit.admit(kind, keys, (self.wall_clock_ms)()).map_err(|(key, backoff_ms)| {
             count(&self.activity.writes_limited, true);

@@ -13,21 +13,19 @@ use nokv_raftstore::RegionError;
 use super::Executor;
 use crate::response_memory::memory_is_short;
 
-/// The backoff in the error for an exhausted budget.
+/// The backoff that `server_is_busy` suggests when a limit is exceeded.
 const BACKOFF_MS: u64 = 50;
 
-/// Counts the writes in flight.
 #[derive(Debug)]
 pub(super) struct Budget {
     commands: AtomicUsize,
     bytes: AtomicUsize,
     commands_max: usize,
     bytes_max: usize,
-    /// The process is close to its memory limit.
     is_memory_short: AtomicBool,
 }
 
-/// A write's share of the budget, which is returned when the charge is dropped.
+/// Counts one write against the limits until it is dropped.
 #[derive(Debug)]
 pub(super) struct Charge {
     budget: Arc<Budget>,
@@ -50,7 +48,7 @@ impl Budget {
     /// # Errors
     /// [`RegionError::ServerIsBusy`] with the limit that the write would exceed.
     pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Charge, RegionError> {
-        // The write is counted before the check, so that two concurrent writes cannot both take the last place.
+        // Count the write before checking the limits, so that two concurrent writes cannot both take the last slot.
         let commands = self.commands.fetch_add(1, Ordering::Relaxed) + 1;
         let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let charge = Charge { budget: self.clone(), bytes };

@@ -1,5 +1,5 @@
-//! The interface between the write sequence and Percolator's commands: the keys of each command, and its decision.
-//! A new command implements [`WriteCommand`], and gets admission, latches and replication from `write.rs`.
+//! [`WriteCommand`] adapts Percolator's commands to `write.rs`, which admits, latches and replicates them. A command
+//! names its keys, and *decides*: it computes a write batch and a reply from a read view.
 
 use bytes::Bytes;
 use nokv_engine::ReadView;
@@ -31,22 +31,23 @@ pub trait WriteCommand: Send + Sync {
         false
     }
 
-    /// True if the reply can describe the data even if nothing is written. A fenced cluster rejects such a command.
+    /// True if the reply can reveal stored data even when nothing is written. The command is then also checked as a
+    /// read, so a cluster that is fenced after a failover rejects it.
     fn reads(&self) -> bool {
         false
     }
 
-    /// The transaction's start timestamp, if the command takes new locks. A switchover begins by rejecting new locks.
+    /// The transaction's start timestamp, if the command takes new locks. A cluster switchover rejects new locks.
     fn locks_for(&self) -> Option<Timestamp> {
         None
     }
 
-    /// The keys that the command sets or deletes. They count for hot keys and for the limit on writes per key.
+    /// The keys that the command sets or deletes. The hot-key statistics and the per-key write limit count these keys.
     fn changed_keys(&self) -> impl Iterator<Item = &Key> + Send {
         std::iter::empty()
     }
 
-    /// The command's effect on its transaction, for statistics. `reply` was decided on `view`.
+    /// The command's effect on its transaction, for statistics. `view` is the view from which `reply` was computed.
     fn progress<V: ReadView>(&self, _view: &V, _reply: &Self::Reply) -> TxnProgress {
         TxnProgress::default()
     }
@@ -57,19 +58,20 @@ pub trait WriteCommand: Send + Sync {
         None
     }
 
-    /// The reply that reports `lock` as a conflict, if the lock belongs to the command's own transaction.
+    /// Called for a `lock` that the caller has no permission to change. If the lock belongs to the transaction that the
+    /// command acts on, returns a reply that reports the lock as a conflict, and the command does not run.
     fn refuse_own(&self, _lock: LockInfo) -> Option<Self::Reply> {
         None
     }
 
-    /// The reply that reports a conflict with a restore, if the command has such a conflict.
+    /// Returns a write conflict if the command's keys were restored from a backup, or lost, after they were read.
     #[doc(hidden)]
     fn refuse_restored(&self, _restored: &RestoredKeys) -> nokv_percolator::Result<Option<Self::Reply>> {
         Ok(None)
     }
 
-    /// Decides the command. `view` may lack records below `safe_point`, which was read after the view was taken.
-    /// `known` names the records that need no lookup.
+    /// Computes the write batch and the reply. GC may have removed records below `safe_point` from `view`. `known`
+    /// tells which write records cannot exist, so that the command can skip their lookups.
     ///
     /// # Errors
     /// See [`nokv_percolator::Error`].
@@ -88,7 +90,8 @@ impl WriteCommand for CheckTxnStatus {
         std::iter::once(&self.primary)
     }
 
-    /// A client that checks the status of its own transaction has lost the response to its commit.
+    /// A client checks its own transaction when it has lost the response to its commit. This reply then acknowledges
+    /// the commit in place of the lost response.
     fn reported_commit(&self, reply: &Self::Reply) -> Option<Timestamp> {
         match reply.as_ref().ok()?.status {
             TxnStatus::Committed(commit_ts) if self.caller_start_ts == self.lock_ts => Some(commit_ts),
@@ -100,9 +103,9 @@ impl WriteCommand for CheckTxnStatus {
         (lock.start_ts == self.lock_ts).then(|| locked(lock))
     }
 
-    /// A commit record is not garbage-collected while its transaction has a lock. So a caller that has encountered a
-    /// lock may treat a missing record as a rollback. The transaction's own client may not, if the start timestamp is
-    /// below the safe point.
+    /// A missing commit record normally means a rollback: the caller has encountered a lock, and GC keeps the commit
+    /// record while the transaction has locks. But a client that checks its own transaction may have seen no lock. If
+    /// that transaction started below the safe point, GC may have removed the record, so the reply is `TxnNotFound`.
     fn decide<V: ReadView>(
         &self,
         view: &V,

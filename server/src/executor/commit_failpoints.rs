@@ -15,7 +15,7 @@ pub const IGNORE_EARLIER_LEADERS: &str = "commit below a read of an earlier lead
 pub const INHERIT_ANY_BOUND: &str = "overlook the records of a leader in between";
 /// A secondary's store does not tell the primary how far it has read.
 pub const KEEP_BOUND_AT_SECONDARY: &str = "keep a secondary's bound from the primary";
-/// A store sets a commit floor although another leader may have answered the repeated prewrite.
+/// A store raises the lower bound of a commit although another leader may have responded to a retry of the prewrite.
 pub const SET_FLOOR_AS_FORMER_LEADER: &str = "set a commit floor as a former leader";
 /// A scan of NoKV's Go client returns the keys before a lock.
 pub const CUT_PAGE_AT_LOCK: &str = "cut a page at a lock";

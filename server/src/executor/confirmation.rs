@@ -1,10 +1,11 @@
-//! Semi-synchronous replication on a store. The response to a commit is held until the standby confirms the commit,
-//! unless the client waits for the standby itself. Resolved timestamps advance faster while any commit waits.
+//! The store's part of semi-synchronous replication; see `docs/design/semi-sync.md`. The store *holds* (delays) the
+//! response to a commit until the standby cluster confirms the commit, unless the client waits for the standby itself.
+//! While any commit waits, stores advance their resolved timestamps more often, so that the standby confirms sooner.
 //!
-//! A region's *standby mark* records its role in replication between clusters. A region without a mark has no standby,
-//! so its commits need no request to placement. A leader marks its regions when it learns that the mode is
-//! semi-synchronous, and resolves no timestamp under that mode before then. A mode change waits for the resolved
-//! timestamps, and therefore for all marks.
+//! A region's *standby mark* stores its role in replication between clusters. A commit in a region without a mark is
+//! acknowledged without asking placement for the replication mode. So a change to semi-synchronous mode must wait until
+//! all regions have a mark. It does so by waiting for their resolved timestamps, which a leader in that mode advances
+//! only after it has marked the region.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -25,24 +26,25 @@ use tokio::time::{Instant, sleep};
 use super::write::reject_foreign_lock;
 use super::{Authorized, ExecuteError, Executor, Rejection};
 
-/// The maximum number of held responses. At half of this number, new transactions are rejected.
+/// The maximum number of commit responses that wait for the standby. At half of this number, prewrites are rejected.
 pub(super) const HELD_MAX: usize = 8_192;
 /// How long resolved timestamps advance faster after placement reports a waiting commit. The store polls placement
 /// again after half of this time.
 const HURRY_FOR: Duration = Duration::from_millis(100);
 /// The polling interval while no change feed runs, and the backoff after an error.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The interval at which a store requests the replication mode, which renews its lease on the mode.
+/// How often a store fetches the replication mode. In asynchronous mode, each response renews a lease under which the
+/// store acknowledges commits without asking placement.
 const MODE_EVERY: Duration = Duration::from_secs(1);
-/// The epoch of the mark that a leader sets. Placement's replication record has at least this epoch, and closes regions
-/// only with higher epochs.
+/// The epoch of the standby mark that a leader sets by itself, which leaves the region writable. Placement's
+/// replication record has at least this epoch, and uses only higher epochs for the marks that stop writes.
 const FIRST_EPOCH: u64 = 1;
-/// The number of regions that are marked concurrently.
+/// The number of regions whose standby mark is set concurrently.
 const MARKS_AT_ONCE: usize = 64;
-/// client-go times out 10 s after its `max_execution_duration_ms`, and reports an undetermined result only after a
-/// timeout. So the store holds a response for this much longer than that duration.
+/// How much longer than `max_execution_duration_ms` a response waits for the standby. The wait must outlast client-go's
+/// timeout, which is 10 s beyond that duration, because client-go reports an undetermined result only after a timeout.
 const BEYOND_CLIENT_TIMEOUT_MS: u64 = 15_000;
-/// The longest hold that a request can demand.
+/// The upper limit on the wait that is derived from a request's `max_execution_duration_ms`.
 const HOLD_MAX_MS: u32 = 60_000;
 
 /// Indicates that the store must wait for the standby on behalf of a client.
@@ -59,7 +61,6 @@ impl StandbyWait {
     }
 }
 
-/// A store's state of semi-synchronous replication.
 #[derive(Debug, Default)]
 pub(super) struct SemiSync {
     /// `None` without placement.
@@ -71,7 +72,7 @@ pub(super) struct SemiSync {
     hurry_until: Mutex<Option<Instant>>,
 }
 
-/// Counts a held response.
+/// Decrements [`SemiSync::held`] when it is dropped.
 struct Held<'a>(&'a AtomicUsize);
 
 impl Drop for Held<'_> {
@@ -87,7 +88,8 @@ impl SemiSync {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Holds a response that reports a commit until the standby confirms it, if the client does not wait itself.
+    /// Waits until the standby confirms the commit at `commit_ts`. Returns immediately if the response reports no
+    /// commit, if no confirmation is needed, or if the client waits for the standby itself.
     pub(super) async fn hold_response(&self, region: RegionId, commit_ts: Option<Timestamp>) -> Result<(), Rejection> {
         let Some((commit_ts, wait)) = commit_ts.and_then(|ts| Some((ts, self.wait_in(region, ts)?))) else {
             return Ok(());
@@ -96,8 +98,9 @@ impl<E: Engine> Authorized<'_, E> {
         Box::pin(self.hold_commit(commit_ts, at_least)).await.map_err(Rejection::Unconfirmed)
     }
 
-    /// Admits a prewrite whose commit may be held. Returns false if the prewrite must not use async commit: its locks
-    /// stay until all prewrites have responded, and would keep the standby from confirming the commit.
+    /// Admits a prewrite whose commit may have to wait for the standby. Returns false if the prewrite must not use
+    /// async commit. An async prewrite would wait for the standby while holding its locks, and the standby cannot
+    /// confirm the transaction until those locks are gone.
     pub(super) async fn admit_beside_standby(&self, region: RegionId, command: &Prewrite) -> Result<bool, RegionError> {
         let now = command.start_ts.max(command.for_update_ts).max(command.min_commit_ts);
         let Some((_, confirmations)) = self.wait_in(region, now).zip(self.semi_sync.confirmations.as_ref()) else {
@@ -108,14 +111,16 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(!is_async || Box::pin(confirmations.is_required(now)).await == Some(false))
     }
 
-    /// Serves a client's rollback. client-rust treats an unconfirmed commit as failed, and then rolls back in all
-    /// regions concurrently. So if commits may be held, the rollback keeps the locks of a committed transaction.
+    /// Serves a client's rollback. If commits may wait for the standby, first checks the primary key, and rejects the
+    /// rollback of a committed transaction. client-rust takes an unconfirmed commit for a failure and rolls back in all
+    /// regions concurrently, which would remove the secondary locks of a committed transaction.
     pub(crate) async fn roll_back_uncommitted(
         &self,
         context: &RequestContext,
         command: &BatchRollback,
     ) -> Result<Reply<()>, ExecuteError> {
-        // The mode may have changed since the commit, but the region keeps its mark.
+        // The mode may have been semi-synchronous at the commit and have changed since. A region keeps its standby mark
+        // after such a change, so check the primary key in every region that has a mark.
         let holds_commits = self.wait_in(context.region_id, command.start_ts).is_some()
             || self.request.standby_wait.is_some() && self.is_marked(context.region_id);
         if holds_commits
@@ -127,7 +132,8 @@ impl<E: Engine> Authorized<'_, E> {
         self.write(context, command).await
     }
 
-    /// The primary key of the prewrite locks that `command` would remove; `None` if `command` includes that key.
+    /// Returns the primary key named by the prewrite locks that `command` would remove. Returns `None` if there are no
+    /// such locks, or if `command` rolls back the primary key too.
     async fn primary_elsewhere(
         &self,
         context: &RequestContext,
@@ -146,10 +152,11 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(None)
     }
 
-    /// The wait for a commit at `commit_ts`; `None` if this store is certain that the commit needs no confirmation.
+    /// How long a commit at `commit_ts` must wait for the standby; `None` if the store certainly need not wait.
     fn wait_in(&self, region: RegionId, commit_ts: Timestamp) -> Option<StandbyWait> {
         let (wait, confirmations) = self.request.standby_wait.zip(self.semi_sync.confirmations.as_ref())?;
-        // Leaders of release 0.3 set no marks, and the mark of a region that has left this store is unknown.
+        // A region that replicates to a standby normally has a standby mark. The mark cannot be relied on if the region
+        // has left this store, or if the cluster may have leaders of release 0.3, which set no marks.
         let may_have_standby = || {
             self.is_marked(region)
                 || self.raftstore.region(region).is_none()
@@ -160,12 +167,13 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl<E: Engine> Executor<E> {
-    /// The responses that wait for the standby now, and the number of waits that have ended without a confirmation.
+    /// The number of responses that are waiting for the standby, and the number of waits that have ended unconfirmed.
     pub fn held_commits(&self) -> (usize, u64) {
         (self.semi_sync.held.load(Ordering::Relaxed), self.semi_sync.unconfirmed.load(Ordering::Relaxed))
     }
 
-    /// Rejects a prewrite if too many responses are held. Otherwise starts to learn the replication mode at `now`.
+    /// Rejects a prewrite if too many responses are waiting for the standby. Otherwise refreshes the replication mode
+    /// in the background if necessary, so that the commit does not have to wait for placement.
     pub(crate) fn admit_to_hold(&self, now: Timestamp) -> Result<(), RegionError> {
         if self.semi_sync.held.load(Ordering::Relaxed) >= HELD_MAX / 2 {
             let reason = "too many commits are waiting for the standby".to_owned();
@@ -191,7 +199,7 @@ impl<E: Engine> Executor<E> {
         self.has_standby() && self.semi_sync.confirmations.as_ref().is_some_and(Confirmations::was_required)
     }
 
-    /// True unless the mode at `ts` is known not to be semi-synchronous.
+    /// True if the mode at `ts` may be semi-synchronous. A region then needs a standby mark before it resolves `ts`.
     pub(super) async fn needs_marks_at(&self, ts: Timestamp) -> bool {
         match &self.semi_sync.confirmations {
             Some(confirmations) => confirmations.was_required() || confirmations.is_required(ts).await != Some(false),
@@ -199,8 +207,8 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// Keeps the replication mode and its lease up to date, and marks the regions of a semi-synchronous primary
-    /// cluster. Returns only if this store has no placement.
+    /// Fetches the replication mode from placement periodically. In semi-synchronous mode, also sets a standby mark on
+    /// each region that this store leads and that has none. Runs forever, unless this store has no placement.
     pub(crate) async fn follow_mode(&self) {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {
@@ -208,7 +216,7 @@ impl<E: Engine> Executor<E> {
             if self.awaits_standby() {
                 let mut unmarked = self.raftstore.leader_regions();
                 unmarked.retain(|region| !self.is_marked(*region));
-                // A region that fails is retried in the next iteration.
+                // Errors are ignored, because the next iteration retries the regions that still have no mark.
                 let mark = |region| async move { drop(self.mark(region).await) };
                 stream::iter(unmarked).for_each_concurrent(MARKS_AT_ONCE, mark).await;
             }
@@ -232,7 +240,8 @@ impl<E: Engine> Executor<E> {
         let outcome = if others < HELD_MAX {
             Box::pin(confirmations.wait(commit_ts, at_least..=Duration::MAX)).await
         } else {
-            // The response no longer counts as held, so it slows its client down like any other request in flight.
+            // Too many responses are waiting. Delay the error without counting it in `held`. The request then counts
+            // against its stream's limit on requests in flight, which slows the client down.
             drop(counted);
             sleep(at_least).await;
             Err(Unconfirmed::new(commit_ts, "too many commits are waiting for the standby to confirm them"))
@@ -241,18 +250,19 @@ impl<E: Engine> Executor<E> {
         outcome
     }
 
-    /// True if the mode is known to be semi-synchronous. Only a store that resolves timestamps updates this value.
+    /// True if the mode is known to be semi-synchronous. Always false while this store computes no resolved timestamps.
     pub(crate) fn is_semi_synchronous(&self) -> bool {
         self.semi_sync.is_on.load(Ordering::Relaxed)
     }
 
-    /// True while a commit of the cluster waits for the standby, and so for the resolved timestamps of all regions.
+    /// True if this store should advance its resolved timestamps more often, because some commit in the cluster is
+    /// waiting for the standby. The standby confirms a commit only after all regions have resolved its timestamp.
     pub(crate) fn is_hurried(&self) -> bool {
         self.semi_sync.hurry_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Polls placement for commits that wait for the standby, while this store resolves timestamps. Returns only if
-    /// this store has no placement.
+    /// Polls placement to learn whether any commit is waiting for the standby; see [`Executor::is_hurried`]. Polls only
+    /// while this store computes resolved timestamps. Runs forever, unless this store has no placement.
     pub(crate) async fn watch_waiting_commits(&self) {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {
@@ -270,7 +280,7 @@ impl<E: Engine> Executor<E> {
                     }
                     sleep(HURRY_FOR / 2).await;
                 }
-                // Placement has held the request for a second.
+                // No commit is waiting. Placement has already delayed this response by a second, so poll again at once.
                 Some(_) => {}
             }
         }

@@ -1,5 +1,5 @@
-//! The errors that end a command without a result. A conflict with the state of a key is a result, and is in the reply.
-//! [`Rejection`] states the cause; [`ExecuteError`] is its public form, which states what the client does next.
+//! The errors that end a command without a result. Key errors, such as write conflicts, are part of the result instead.
+//! [`Rejection`] is the internal cause. [`ExecuteError`] is the public form, which tells the client what to do next.
 
 use nokv_client::Unconfirmed;
 use nokv_percolator::Error as MvccError;
@@ -31,8 +31,8 @@ pub enum ExecuteError {
         /// The region.
         region: RegionId,
     },
-    /// The storage of this node has failed. The node stops, and the client retries on the next leader. If only a value
-    /// is missing from a record, the node keeps running and the client gives up.
+    /// The storage of this node has failed. The node stops, and the client retries on the next leader. The exception is
+    /// a record whose value is missing: the node then keeps running, and the client gives up.
     #[error(transparent)]
     Machine(MvccError),
 }
@@ -46,27 +46,28 @@ impl From<TooLarge> for ExecuteError {
 /// The cause of a rejected request. `service/handlers/region_error.rs` maps it to the response.
 #[derive(Debug)]
 pub(crate) enum Rejection {
-    /// A cause that has its own public error.
+    /// An error that is already in its public form.
     Other(ExecuteError),
-    /// The store or placement runs on an old copy of its disk.
+    /// The disk of this store, or of placement, was restored from an older snapshot.
     OldDisk(Hold),
-    /// The region was restored from a disk that is older than the cluster's promotion.
+    /// The cluster was promoted from standby to primary, but the region's disk is a copy from before the promotion.
     PrecedesPromotion,
     /// The cluster is a standby, and the request is a write.
     Standby,
     /// The cluster is a standby, and the request reads raw keys.
     RawKeysOnStandby,
-    /// The cluster is a standby that has no resolved timestamp yet.
+    /// The cluster is a standby that cannot serve the request yet: its resolved timestamp is unknown, or the store's
+    /// disk may be out of date.
     StandbyBehind,
-    /// The region became a standby's region while the read was in flight.
+    /// The region's replication role changed to standby while the read was in flight.
     RoleChanged,
-    /// A switchover or a fence has stopped new transactions.
+    /// The cluster accepts no new writes, because it is being switched over to its standby or is fenced.
     Draining,
-    /// The cluster's standby was promoted, so the data here is stale.
+    /// The cluster is fenced: it rejects reads because its standby was promoted, which makes the data here stale.
     Fenced,
-    /// The transaction began before this cluster was promoted.
+    /// The transaction began while this cluster was still a standby.
     BeganOnStandby,
-    /// The request names a cluster history (a timeline) that is not known to be the current history.
+    /// The cluster may have lost data since the client looked up the ids in its keys; see `admission/history.rs`.
     EndedHistory,
     /// The write needs a timestamp, and placement does not respond.
     PlacementUnreachable,
@@ -138,7 +139,7 @@ impl From<Rejection> for ExecuteError {
                 RegionError::read_only("the transaction began before this cluster was promoted; begin a new one")
             }
             Rejection::EndedHistory => busy(&tag(ErrorCode::HistoryEnded, Rejection::OTHER_HISTORY), 100),
-            // All clients except NoKV's Go client retry this error. client-rust gives up on `server_is_busy`.
+            // client-rust gives up on `server_is_busy`. All clients except NoKV's Go client retry `TermMoved`.
             Rejection::PlacementUnreachable => RegionError::TermMoved,
             Rejection::AsyncCommitUnavailable { region } => return ExecuteError::ClockUnknown { region },
             Rejection::Unconfirmed(unconfirmed) => busy(&unconfirmed.to_string(), 0),

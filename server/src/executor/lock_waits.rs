@@ -3,12 +3,12 @@
 //! and neither a thread nor a latch.
 //!
 //! A waiter joins the queue and then checks the key again before it sleeps, so it cannot miss a release. Only the first
-//! waiter of a key is woken. If that waiter leaves without the lock, it wakes the next waiter. A waiter is woken when
-//! the release is decided, not when the release is applied, so that its lock is granted in the same log entry.
+//! waiter of a key is woken. If that waiter leaves without the lock, it wakes the next waiter. The wake-up comes before
+//! the release is applied, so that the release and the waiter's new lock can share one Raft log entry.
 //!
-//! As in TiKV, a single-key request that has waited gets a write conflict once the key is free, unless it requests the
-//! newest value. A request for several keys cannot request the newest values, so it acquires its locks instead of
-//! losing its position in the queue.
+//! As in TiKV, a single-key request that has waited gets a write conflict once the key is free, and its client retries.
+//! Two kinds of request acquire the lock instead, and so keep their turn: a request that accepts the newest value
+//! (`lock_newest`), and a request for several keys, which cannot use that option.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -39,15 +39,16 @@ use crate::response_memory::{CONTENT_BYTES_MAX, Growing};
 /// or the region's leader or range may have changed.
 const RECHECK: Duration = Duration::from_millis(200);
 
-/// The longest wait of a blind write. The lock is then returned to the client, which can resolve an expired lock.
+/// How long a blind write (a one-phase prewrite that has read nothing) waits for a lock. After that, the response
+/// reports the lock, so that the client can resolve the lock if it has expired.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Blind writes do not wait if the store has this many waiters. They would fill the streams that commits need.
+/// Blind writes do not wait if the store already has this many waiters. More waiting requests would fill the gRPC
+/// streams, and block the commits that release the locks.
 const WAITERS_BEFORE_WRITES_MAX: usize = 512;
 
-/// The longest that a command delays its replication for the waiter that takes over its lock.
+/// How long a command that releases a lock delays its replication, so that the next waiter can join its log entry.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// The lock wait queues of one store.
 #[derive(Debug, Default)]
 pub(super) struct LockWaits {
     next: AtomicU64,
@@ -58,7 +59,7 @@ pub(super) struct LockWaits {
     tags: Mutex<BTreeMap<(Timestamp, u64), Bytes>>,
 }
 
-/// Keeps the resource group tag of a lock request until it is dropped.
+/// Removes a lock request's resource group tag from [`LockWaits::tags`] when it is dropped.
 pub(crate) struct WaitTag<'a> {
     waits: &'a LockWaits,
     place: (Timestamp, u64),
@@ -80,26 +81,28 @@ struct Entry {
     refused: Option<Vec<WaitFor>>,
     /// The highest `for_update_ts` of a pessimistic rollback of this key by `txn` since the wait began.
     rolled_back: Option<Timestamp>,
-    /// Dropping this sender resumes the command that has released the lock.
+    /// The command that released the lock waits until this sender is dropped; see [`Handover`].
     handover: Option<oneshot::Sender<()>>,
 }
 
-/// Passes a lock to its next waiter within one log entry. The command that releases the lock wakes the Raft loop only
-/// after the next command on the key is proposed, or the waiter has gone.
+/// Puts the release of a lock and the next waiter's lock into one Raft log entry. The releasing command queues its
+/// proposal, but wakes the Raft loop only after the next command on the key is proposed, or the waiter has left.
 #[derive(Default)]
 pub(super) struct Handover {
-    /// The handover that this command completes.
+    /// Dropping this sender resumes the earlier command that released the key and is waiting for this command.
     previous: Option<oneshot::Sender<()>>,
     next: Option<oneshot::Receiver<()>>,
 }
 
 impl Handover {
-    /// For a command that keeps its latches until it is applied, so that no waiter can join its log entry.
+    /// Skips the wait for the next waiter. A command that keeps its latches until it is applied uses this, because the
+    /// latches keep the waiter from joining the command's log entry.
     pub(super) fn without_next(self) -> Self {
         Self { next: None, ..self }
     }
 
-    /// Resumes the previous holder of the lock, and waits for the next holder. The command must have been proposed.
+    /// Resumes the command that released the lock before, and then waits briefly for the next waiter's proposal. Call
+    /// this after the command has been proposed.
     pub(super) async fn wait(self) {
         drop(self.previous);
         if let Some(next) = self.next {
@@ -140,8 +143,9 @@ impl LockWaits {
         Ok(Wait { waits: self, key, place, woken, has_lock: false })
     }
 
-    /// Makes the blind write `txn` wait for `lock`. `wait` keeps the queue entry and the deadline between attempts.
-    /// Returns false if the write must not make another attempt.
+    /// Called each time a blind write (a one-phase prewrite that has read nothing) runs into `lock`. The first call
+    /// joins the key's queue and stores the entry and a deadline in `wait`; later calls sleep. Returns true if the
+    /// write should try again.
     pub(super) async fn wait_to_write<'w>(
         &'w self,
         txn: Timestamp,
@@ -170,7 +174,7 @@ impl LockWaits {
         self.queue.lock().iter().flat_map(waits_for).collect()
     }
 
-    /// Rejects the wait of the first transaction in a deadlock cycle.
+    /// Breaks the deadlock cycle `circle` by waking its first transaction, whose request gets a deadlock error.
     pub(super) fn refuse(&self, circle: &[WaitFor]) {
         fail_point!(OVERLOOK_DEADLOCKS, return);
         let Some(first) = circle.first() else { return };
@@ -182,7 +186,8 @@ impl LockWaits {
         }
     }
 
-    /// Wakes the first waiter of each encoded key of a command that has been decided, if `batch` changes anything.
+    /// Wakes the first waiter of each of a command's encoded `keys`, unless the command's `batch` is empty. If `batch`
+    /// deletes a lock, the returned [`Handover`] lets the command wait for the proposal of one waiter.
     pub(super) fn wake_waiters<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, batch: &WriteBatch) -> Handover {
         let mut handover = Handover::default();
         let releases = || batch.ops().flatten().any(|op| matches!(op, WriteOp::Delete { cf: Cf::Lock, .. }));
@@ -215,14 +220,14 @@ impl LockWaits {
 
 fn waits_for<'e>(((key, _), entry): (&(Bytes, u64), &'e Entry)) -> impl Iterator<Item = WaitFor> + use<'e> {
     let key = Key::decode_encoded(key).map_or_else(|_| key.clone(), Bytes::from);
-    // A transaction that waits to upgrade its shared lock is a holder itself.
+    // A transaction that upgrades its shared lock is one of the holders, but does not wait for itself.
     let others = entry.holders.iter().filter(|holder| **holder != entry.txn);
     others.map(move |holder| WaitFor { txn: entry.txn, holder: *holder, key: key.clone() })
 }
 
 impl Wait<'_> {
-    /// Records the current `holders` for all waiters of the key. Returns the deadlock cycle if this wait was rejected,
-    /// and the cycle still passes through one of the holders.
+    /// Updates `holders` for all waiters of the key. If the detector has found this waiter in a deadlock, returns the
+    /// cycle, unless the transaction that this waiter was waiting for has released the lock since.
     fn is_held_by(&self, holders: &[Timestamp]) -> Option<Vec<WaitFor>> {
         let mut queue = self.waits.queue.lock();
         let entry = queue.get_mut(&(self.key.clone(), self.place))?;
@@ -284,8 +289,9 @@ impl<E: Engine> Executor<E> {
         self.lock_waits.all()
     }
 
-    /// Prevents the waiting requests that `rollback` cancels from acquiring their locks. No client would release such a
-    /// lock, and when the lock expired, it could pass to the next cancelled request.
+    /// Keeps the waiting lock requests that `rollback` cancels from acquiring their locks. Their client has given up
+    /// and would never release such a lock. The key would stay locked until the lock expired, and could then pass to
+    /// the next cancelled request.
     pub(crate) fn cancel_waits(&self, rollback: &PessimisticRollback) {
         if self.lock_waits.count.load(Ordering::SeqCst) == 0 {
             return;
@@ -320,7 +326,8 @@ enum Wanted {
     NewestValue,
 }
 
-/// Waits for response memory. A request that must wait leaves the lock queue, so that it does not delay later waiters.
+/// Reserves memory for the response. If none is available yet, leaves the lock wait queue before waiting, so that later
+/// waiters are not delayed.
 async fn wait_for_room(answer: &mut Growing, wait: &mut Option<Wait<'_>>) -> Result<(), ExecuteError> {
     let mut room = pin!(answer.room());
     if let Some(outcome) = poll_immediate(&mut room).await {
@@ -371,8 +378,9 @@ impl<E: Engine> Authorized<'_, E> {
         self.lock_in_turn(context, &mut request, Wanted::Existence, None).await
     }
 
-    /// Locks one key, even after a wait or after a commit above `for_update_ts`. A write conflict would only send the
-    /// retry to the back of the queue. Returns the newest value, and the `for_update_ts` of the lock.
+    /// Locks one key. Does not return a write conflict after a wait, or for a commit above `for_update_ts`, because the
+    /// retry would start at the back of the queue. Returns the newest value and the `for_update_ts` of the lock, which
+    /// may be higher than requested.
     pub(crate) async fn lock_newest(
         &self,
         context: &RequestContext,
@@ -380,9 +388,10 @@ impl<E: Engine> Authorized<'_, E> {
     ) -> Result<Result<(Option<Bytes>, Timestamp), LockRefusal>, ExecuteError> {
         let reply = self.lock_in_turn(context, &mut request, Wanted::NewestValue, None).await?;
         let Ok(values) = reply else { return Ok(reply.map(|_| (None, Timestamp::ZERO))) };
-        // The next commit must allocate its timestamp above the lock's `for_update_ts`.
+        // Wait until the oracle has reached the lock's `for_update_ts`, so that the commit timestamp is not below it.
         self.commit_order.wait_until_passed(request.command.for_update_ts).await?;
-        // client-go prewrites with the `for_update_ts` of its request, and may send no newer timestamp.
+        // Keep a commit timestamp that this store chooses above the lock's `for_update_ts`. The prewrite cannot ensure
+        // that, because client-go sends the `for_update_ts` that it requested, which may be lower.
         self.commit_order.raise_max_ts(request.command.for_update_ts);
         Ok(Ok((values.into_iter().next().flatten(), request.command.for_update_ts)))
     }
@@ -424,7 +433,7 @@ impl<E: Engine> Authorized<'_, E> {
                 return Ok(reply);
             };
             let locks = refusal.locks();
-            // The transaction's own lock blocks the request only if the user may not change that lock.
+            // Never wait for the transaction's own lock, which is reported only if the user may not change that lock.
             let awaited = locks.first().filter(|lock| Instant::now() < deadline && lock.start_ts != command.start_ts);
             let Some(lock) = awaited else { return Ok(Err(refusal)) };
             answer.iter_mut().for_each(|answer| answer.release_room());
@@ -481,13 +490,14 @@ impl<E: Engine> Authorized<'_, E> {
     }
 }
 
-/// The deadlock error for a wait for `locks`, of which `oldest` is the first. It names the lock that is in the cycle.
+/// Builds the deadlock error for a request that waits for `locks`. The error reports the lock whose holder is in the
+/// cycle `chain`, or else `oldest`.
 fn deadlock(oldest: &LockInfo, locks: &[LockInfo], chain: Vec<WaitFor>) -> KeyError {
     let in_circle = locks.iter().find(|lock| chain.first().is_some_and(|wait| wait.holder == lock.start_ts));
     KeyError::Deadlock { lock: in_circle.unwrap_or(oldest).clone(), chain }
 }
 
-/// The reply to a request that has waited for a lock which was `released` without a conflicting commit.
+/// The write conflict that makes the client retry after the awaited lock was `released` without a conflicting commit.
 fn ask_again(command: &PessimisticLock, released: &LockInfo) -> KeyError {
     KeyError::WriteConflict {
         start_ts: command.start_ts,

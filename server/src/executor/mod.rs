@@ -1,5 +1,6 @@
-//! The executor connects Percolator, which decides commands, with raftstore, which replicates their effects. It has no
-//! gRPC code and no threads, so the simulator runs it exactly as a node does. A *view* is a snapshot of a region.
+//! The executor connects Percolator, which computes the writes of a command, with raftstore, which replicates them. It
+//! has no gRPC code and no threads, so the simulator runs it exactly as a node does. A *view* (read view) is an engine
+//! snapshot of a region. A *pending write* is proposed but not applied yet.
 //!
 //! ```text
 //!   read:   admit ──► record the read ──► wait for in-memory locks ──► view ──► check ──► Percolator ──► response
@@ -14,15 +15,15 @@
 //! | a transactional command | a [`WriteCommand`] in `command.rs`; `write.rs` runs it |
 //! | a read | a method that takes its view from `admission/reads.rs` |
 //!
-//! Each new call also needs a row in `tests/requests.rs`, which pins its response in every state.
+//! Each new call also needs a row in `tests/requests.rs`, so that its response is tested in every state of a region.
 //!
 //! Invariants:
-//! 1. A command sees every earlier write of its keys, applied or pending. It neither takes effect nor responds unless
-//!    those writes are applied.
-//! 2. A transactional read is recorded before it takes its view.
+//! 1. A command sees every earlier write of its keys, applied or pending. If a pending write fails, the command
+//!    fails too: it takes effect and responds only after the writes that it has seen are applied.
+//! 2. A transactional read records its timestamp before it takes its view.
 //! 3. A batch is proposed under the term and the epoch of its view.
 //! 4. No command waits for placement while it holds the latch of a key.
-//! 5. A failure of this machine is reported to the node before any response is sent.
+//! 5. A failure of the local storage is reported to the node before any response is sent.
 
 mod activity;
 mod admission;
@@ -135,7 +136,7 @@ pub struct ExecutorOptions {
     pub latch_slots: usize,
     /// The maximum number of writes in flight, including writes that wait for latches. More get `server_is_busy`.
     pub write_commands_max: usize,
-    /// The maximum size of the keys and values of those writes, in bytes.
+    /// The maximum total size of the keys and values of the writes in flight, in bytes.
     pub write_bytes_max: usize,
     /// How long a write waits for other commands on its keys before it gets `server_is_busy`.
     pub latch_wait_max: Duration,
@@ -153,12 +154,12 @@ pub struct ExecutorOptions {
     pub answer_bytes_max: usize,
     /// A read yields to the other tasks of its thread after this number of bytes.
     pub read_step_bytes: usize,
-    /// How far a timestamp that a client has chosen itself may be ahead of the oracle's clock. Conflict checks may miss
-    /// a record that an earlier leader wrote with a timestamp further ahead.
+    /// How far a timestamp that a client has chosen itself may be ahead of the oracle's clock. Conflict checks rely on
+    /// this limit to skip lookups, and may miss a record that an earlier leader wrote further ahead.
     pub ahead_of_clock_max: Duration,
     /// The maximum number of keys in one batch of resolved locks.
     pub resolve_keys_max: usize,
-    /// The maximum size of those keys, in bytes.
+    /// The maximum total size of the keys in one batch of resolved locks, in bytes.
     pub resolve_bytes_max: usize,
 }
 
@@ -246,7 +247,7 @@ impl<E: Engine> Executor<E> {
         Self { commit_order: self.commit_order.with_oracle(oracle), semi_sync, ..self }
     }
 
-    /// Sets the client with which the executor reaches the other keys of a transaction. It needs all permissions.
+    /// Sets the client with which the executor accesses keys in other regions. The client needs all permissions.
     #[doc(hidden)]
     #[must_use]
     pub fn with_client(mut self, client: Client) -> Self {
@@ -258,7 +259,7 @@ impl<E: Engine> Executor<E> {
         self.cluster.client.as_ref()
     }
 
-    /// Sets the log for failures that no response reports.
+    /// Sets the logger for failures that are not reported in a response.
     pub(crate) fn with_log(self, log: Logger) -> Self {
         Self { log, ..self }
     }
@@ -310,11 +311,11 @@ impl<E: Engine> Executor<E> {
         self.budget.in_use()
     }
 
-    /// Converts Percolator's result. If the error is a failure of this machine's storage, the node is notified first.
+    /// Converts a Percolator error. If the local storage has failed, first calls `on_failure`, which stops the node.
     pub(crate) fn checked<T>(&self, result: nokv_percolator::Result<T>) -> Result<T, ExecuteError> {
         result.map_err(|error| {
-            // A closed engine means that the node is already stopping. A missing value must not stop the node either:
-            // it may be missing on all replicas, and would then stop one leader after another.
+            // Two errors do not stop the node. A closed engine means that the node is already stopping. A record's
+            // value may be missing on all replicas, and would then stop one leader after another.
             if !matches!(error, MvccError::Engine(EngineError::Closed)) && !error.is_missing_value() {
                 (self.on_failure)(&error);
             }
@@ -322,7 +323,7 @@ impl<E: Engine> Executor<E> {
         })
     }
 
-    /// Returns `result`. If a record lacks its value, `region` is first reported to placement as damaged.
+    /// Returns `result` unchanged. If the error is a missing value, also reports `region` to placement as damaged.
     pub(crate) fn report_missing_value<T>(
         &self,
         region: RegionId,

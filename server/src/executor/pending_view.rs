@@ -1,5 +1,6 @@
-//! A read view with the pending writes of a command's keys laid over it. The underlying view may already contain some
-//! of these writes. That is harmless, because repeating puts and deletions in order gives the same result.
+//! A read view that also shows the pending (proposed but not yet applied) writes of a command's keys. Some of these
+//! writes may have been applied before the underlying view was taken. That is harmless, because repeating puts and
+//! deletions in order gives the same result.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use nokv_engine::{CacheView, Cf, Cursor, KeyRange, ReadView, Result, WriteOp};
 
 use super::pending_writes::{PendingWrite, Predecessors};
 
-/// A view with pending writes laid over it. Only their effects on the latched keys are visible.
+/// A read view overlaid with pending writes. Only their changes to the keys that the command has latched are visible.
 #[derive(Debug)]
 pub(super) struct PendingView<V> {
     pub(super) applied: V,
@@ -20,8 +21,9 @@ pub(super) struct PendingView<V> {
 type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
 impl<V> PendingView<V> {
-    /// The latched keys whose pending writes may have records at or after `start`. The key of a record begins with the
-    /// encoded user key, and no encoded key is a prefix of another.
+    /// The latched keys that may have records at or after the engine key `start`. A record's key is the encoded user
+    /// key plus an optional suffix, so a latched key below `start` is included if it is a prefix of `start`. There is
+    /// at most one such key, because no encoded key is a prefix of another.
     fn keys_from(&self, start: &[u8]) -> impl Iterator<Item = &(Bytes, Vec<Arc<PendingWrite>>)> {
         let keys = &self.pending.by_key;
         keys.iter().skip(keys.partition_point(|(key, _)| **key < *start && !start.starts_with(key)))
@@ -55,7 +57,7 @@ impl<V: ReadView> ReadView for PendingView<V> {
             let all = writes.iter().flat_map(|write| changes(write, cf));
             within.extend(all.filter(|(key, _)| key.starts_with(latched) && range.contains(key)));
         }
-        // The sort is stable, so the newest change of a record comes first and survives the deduplication.
+        // Keep only the newest change of each record: `reverse` puts it first, and the stable sort keeps it first.
         within.reverse();
         within.sort_by_key(|(key, _)| *key);
         within.dedup_by_key(|(key, _)| *key);
@@ -69,8 +71,8 @@ impl<V: ReadView> ReadView for PendingView<V> {
 
 /// A cursor that merges the applied records with the pending changes.
 ///
-/// Invariant: `applied` and `at` each point to their first record at or beyond the cursor's position, in the direction
-/// of the last move.
+/// Invariant: the cursor `applied` and the index `at` into `changes` each point to their first record at or beyond this
+/// cursor's position, in the direction of the last move.
 pub(super) struct PendingCursor<'a, C> {
     applied: C,
     /// Sorted by key, with one change for each key.
@@ -80,7 +82,8 @@ pub(super) struct PendingCursor<'a, C> {
 }
 
 impl<'a, C: Cursor> PendingCursor<'a, C> {
-    /// The next change, unless an applied record precedes it. The flag is true if it replaces an applied record.
+    /// The next pending change, or `None` if an applied record comes first. The flag is true if the change replaces an
+    /// applied record with the same key.
     fn next_change(&self) -> Option<(Change<'a>, bool)> {
         let change = *self.changes.get(self.at?)?;
         let Some(applied) = self.applied.key() else { return Some((change, false)) };

@@ -1,5 +1,5 @@
-//! Writes that are proposed but not applied yet, by key. A small write stores its effects here and releases its
-//! latches, so that the next command on a hot key is decided immediately and can share the write's log entry.
+//! Writes that are proposed but not applied yet, by key. A small write stores its batch here and releases its latches,
+//! so that the next command on a hot key can run immediately and share the write's Raft log entry.
 //!
 //! ```text
 //!   key "k":   applied ◄── A ◄── B ◄── C          D latches k, reads A, B and C over its view, and depends on C
@@ -11,7 +11,7 @@
 //!    So if a write is applied, all earlier writes in its queues are applied too.
 //! 3. A write leaves its queues after it is applied and before its response is sent. A command reads the queues before
 //!    it takes its view, so every earlier write is in the queues, in the view, or in both.
-//! 4. A command without effects responds only after the pending writes that it has read are applied.
+//! 4. A command that writes nothing responds only after the pending writes that it has read are applied.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -43,7 +43,7 @@ pub(super) struct PendingWrites {
 #[derive(Debug, Default)]
 struct Queue {
     writes: VecDeque<Arc<PendingWrite>>,
-    /// A write has failed, so the writes after it will fail too. No write is added until the queue is empty.
+    /// True if a write has failed, so the writes after it will fail too. No write is added until the queue is empty.
     is_broken: bool,
 }
 
@@ -51,7 +51,7 @@ struct Queue {
 #[derive(Debug)]
 pub(super) struct PendingWrite {
     leadership: Leadership,
-    /// The write's effects. Empty if the write keeps its latches, because no other command can read the write then.
+    /// Empty for a large write, which keeps its latches until it is applied, so that no command reads its batch.
     pub(super) batch: WriteBatch,
     progress: Mutex<Progress>,
 }
@@ -106,7 +106,7 @@ impl PendingWrites {
         found
     }
 
-    /// Enqueues `batch`, which was decided on `predecessors` under the latches of `keys`.
+    /// Enqueues `batch`, which was computed on top of `predecessors`. The latches of `keys` must be held.
     pub(super) fn enter<'k>(
         self: &Arc<Self>,
         keys: impl Iterator<Item = &'k Key>,
@@ -120,8 +120,8 @@ impl PendingWrites {
             && predecessors.by_key.iter().all(|(_, writes)| writes.len() < QUEUE_MAX)
             && !batch.ops().flatten().any(|op| matches!(op, WriteOp::DeleteRange { .. }));
         if !is_small {
-            // A large write keeps its latches, so no command reads it from a queue. It still joins the queues that
-            // exist, so that it removes the older writes from them when it is applied.
+            // A large write keeps its latches, so no command reads it from a queue. It still joins the existing queues:
+            // when it is applied, it must remove their older writes, which would otherwise hide its effects.
             keys = predecessors.by_key.iter().map(|(key, _)| key.clone()).collect();
         }
         keys.sort_unstable();
@@ -164,8 +164,8 @@ impl Predecessors {
         self.by_key.is_empty()
     }
 
-    /// True if a command may read these writes on top of a view taken under `leadership`. No write in their queues may
-    /// have failed, and all must have been proposed under the same term and key range as the view.
+    /// True if a command may read these writes on top of a read view taken under `leadership`: no write in their queues
+    /// has failed, and all were proposed under the same term and key range as the view.
     pub(super) fn continue_under(&self, leadership: Leadership) -> bool {
         !self.is_broken && self.newest().all(|write| write.leadership == leadership)
     }
@@ -205,7 +205,7 @@ impl Place {
     fn leave(&self, queue: &mut Queue) {
         let Some(at) = queue.writes.iter().position(|write| Arc::ptr_eq(write, &self.write)) else { return };
         if self.is_applied {
-            // Outcomes may arrive out of order. An older write left in the queue would hide this write's effects.
+            // Remove the older writes too. Their outcomes may arrive later, and until then they would hide this write.
             queue.writes.drain(..=at);
         } else {
             queue.writes.remove(at);
@@ -242,7 +242,7 @@ impl Drop for Place {
         drop(queues);
         let state = if self.is_applied { State::Applied } else { State::Failed };
         let before = std::mem::replace(&mut *self.write.progress.lock(), Progress { state, waiting: Vec::new() });
-        // Dropping the senders wakes the waiters, after the mutex is released.
+        // Wake the waiters by dropping their senders, after the mutex is released.
         drop(before);
     }
 }

@@ -1,9 +1,9 @@
-//! Prewrites. In two-phase commit the client allocates the commit timestamp later. In one-phase commit and async commit
-//! the store chooses it, or falls back to two-phase commit if the oracle is unavailable.
+//! Prewrites. In two-phase commit, the client allocates the commit timestamp later. In one-phase and async commit, the
+//! store chooses the commit timestamp, or falls back to two-phase commit if the oracle is unavailable.
 //!
-//! After a fallback, the response has no commit timestamp. Clients that support the fallback set `max_commit_ts`.
-//! client-rust does not set that field, and would take the response for a commit at timestamp 0. So a request without
-//! `max_commit_ts` gets an error instead of a fallback, and writes nothing.
+//! Only a request that sets `max_commit_ts` can fall back; any other request fails and writes nothing. After a fallback
+//! the response has no commit timestamp, and client-rust, which does not set `max_commit_ts`, would mistake that
+//! response for a commit at timestamp 0.
 
 use nokv_engine::failpoint::{self, BOUND_FROM_CHECKED_KEYS, COMMIT_BLIND_WRITES_IN_ANY_ORDER};
 use nokv_engine::{Engine, ReadView};
@@ -15,7 +15,7 @@ use nokv_proto::version::Feature;
 use nokv_raftstore::{Leadership, RequestContext};
 
 use super::admission::RestoredKeys;
-use super::commit_order::{OracleRequest, PendingFloor};
+use super::commit_order::{OracleRequest, PendingBound};
 use super::safe_point::check_at_least;
 use super::write::{Basis, Decision, Plan};
 use super::{Authorized, ExecuteError, Executor, Rejection, TxnProgress, WriteCommand};
@@ -27,13 +27,13 @@ pub(crate) struct PrewriteTerms {
     pub(crate) constraints: LockConstraints,
     /// See [`Authorized::prewrite`].
     pub(crate) max_commit_ts: Timestamp,
-    /// The transaction has read nothing, holds no locks, and requests one-phase commit.
+    /// True for a *blind write*: the transaction has read nothing, holds no locks, and requests one-phase commit.
     pub(crate) is_blind: bool,
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Runs a prewrite. If the store chooses the commit timestamp, it chooses at most `max_commit_ts`, or falls back to
-    /// two-phase commit. A `max_commit_ts` of zero means that there is no limit and no fallback.
+    /// Runs a prewrite. A one-phase or async prewrite falls back to two-phase commit if its commit timestamp would
+    /// exceed `max_commit_ts`. A `max_commit_ts` of zero means that there is no limit and no fallback.
     ///
     /// # Errors
     /// As [`Authorized::write`], and [`ExecuteError::ClockUnknown`].
@@ -47,8 +47,8 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(self.prewrite_with(context, command, &terms).await?.0)
     }
 
-    /// Runs a prewrite. The second result is the lowest timestamp at which the transaction may commit, if that is
-    /// known. It is returned only for a two-phase `Mutate`, whose caller has named its commit timestamp in advance.
+    /// Runs a prewrite. For a two-phase `Mutate`, whose client picks its commit timestamp before the prewrite, also
+    /// returns the lowest timestamp at which the transaction may commit, if that timestamp is known.
     pub(crate) async fn prewrite_with(
         &self,
         context: &RequestContext,
@@ -62,18 +62,18 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let store_chooses = match command.commit_by {
             CommitBy::TwoPhases => false,
-            // A request that only checks keys writes no lock. Lock resolution could not learn of a timestamp or a
-            // fallback that the store chose for such a request, so the store chooses nothing.
+            // Choose no timestamp for a request that has only `CheckNotExists` mutations. It writes no lock, so lock
+            // resolution could not learn of the chosen timestamp, or of a fallback to two-phase commit.
             CommitBy::Async { .. } => !command.only_checks() || failpoint::is_on(BOUND_FROM_CHECKED_KEYS),
             CommitBy::OnePhase => true,
         };
         if store_chooses {
             return Ok((self.prewrite_choosing(context, command, terms, may_choose).await?, None));
         }
-        let floor = self.floor_on_arrival(context.region_id, &command).await;
-        let mut plan = TwoPhase { command: &command, constraints: &terms.constraints, floor };
+        let bound = self.bound_on_arrival(context.region_id, &command).await;
+        let mut plan = TwoPhase { command: &command, constraints: &terms.constraints, bound };
         let reply = self.run(context, &mut plan).await?;
-        self.finish_prewrite(plan.floor, &command, &reply).await?;
+        self.finish_prewrite(plan.bound, &command, &reply).await?;
         if !self.request.is_mutate || command.commit_by != CommitBy::TwoPhases || reply != PrewriteReply::default() {
             return Ok((reply, None));
         }
@@ -81,9 +81,9 @@ impl<E: Engine> Authorized<'_, E> {
         Ok((reply, Box::pin(self.min_commit_ts(context, &keys, command.start_ts)).await?))
     }
 
-    /// Runs a one-phase or async prewrite. A blind write (one that has read nothing) joins the wait queue of a
-    /// conflicting pessimistic lock. Such a lock passes directly from one waiter to the next, so a client that only
-    /// retried might never find the key free.
+    /// Runs a one-phase or async prewrite. If a blind write (one that has read nothing) meets a pessimistic lock, it
+    /// joins the lock's wait queue. The lock is handed directly from one waiter to the next, so a client that only
+    /// retried might never find the key unlocked.
     async fn prewrite_choosing(
         &self,
         context: &RequestContext,
@@ -120,11 +120,11 @@ impl<E: Engine> Authorized<'_, E> {
 struct TwoPhase<'a> {
     command: &'a Prewrite,
     constraints: &'a LockConstraints,
-    floor: PendingFloor<'a>,
+    bound: PendingBound<'a>,
 }
 
 impl TwoPhase<'_> {
-    /// True if the new locks record how far change feeds, backups and standbys have read the region; see `floors.rs`.
+    /// True if the new locks store how far change feeds, backups and standbys have read; see `lower_bounds.rs`.
     fn stores_copied_ts<E: Engine>(&self, executor: &Executor<E>) -> bool {
         executor.commit_order.is_cluster_ts(self.command.start_ts)
             && executor.raftstore.cluster_version().get().enables(Feature::CopiedTs)
@@ -154,13 +154,13 @@ impl Plan for TwoPhase<'_> {
         let mut options = PrewriteOptions::new(order.known_records(basis.leader_ts), self.constraints);
         options.copied_ts = copied.as_deref().copied().filter(|ts| *ts > command.start_ts).unwrap_or_default();
         let outcome = executor.checked(command.execute_with(&basis.view, options))?;
-        // The new locks must record how far change feeds, backups and standbys have read the region. Without a
-        // timestamp from placement, that is unknown for earlier leaders.
+        // Reject the prewrite if the oracle has not responded since this store became the leader. The new locks must
+        // store how far change feeds, backups and standbys have read, which is then unknown for earlier leaders.
         if copied.is_some() && earlier.is_none() && !outcome.batch.is_empty() && command.changed_keys().next().is_some()
         {
             return Err(Rejection::PlacementUnreachable);
         }
-        self.floor.record_locks(basis.leadership, command, &outcome);
+        self.bound.record_locks(basis.leadership, command, &outcome);
         Ok(Decision { held: (None, copied), ..Decision::of(outcome) })
     }
 }
@@ -171,7 +171,8 @@ struct Choosing<'a> {
     terms: &'a PrewriteTerms,
     /// The in-memory locks; `None` if the prewrite must fall back to two-phase commit.
     announced: Option<InMemoryLockGuard>,
-    /// True if the reads of earlier leaders are known, and the clock has reached the timestamp that would be chosen.
+    /// True if the store may choose the commit timestamp: it has an upper bound on the reads of earlier leaders, and
+    /// the cluster's clock has reached the timestamp that would be chosen.
     is_ready: bool,
 }
 
@@ -206,7 +207,7 @@ impl Plan for Choosing<'_> {
             None => command.commit_by = CommitBy::TwoPhases,
         }
         if *is_blind {
-            // With `OtherKey`, only a commit at or above the chosen timestamp is a conflict.
+            // `OtherKey` lets a blind write ignore commits below its chosen timestamp, even those above `start_ts`.
             let guard = if chosen.is_some() { KeyGuard::OtherKey } else { KeyGuard::Prewrite };
             command.mutations.iter_mut().for_each(|mutation| mutation.guard = guard);
         }
@@ -216,7 +217,7 @@ impl Plan for Choosing<'_> {
         }
         let outcome = executor.checked(command.execute_with(&basis.view, options))?;
         let chosen_ts = match chosen {
-            // A retry reports the timestamp of its first attempt, and must also wait until the oracle has passed it.
+            // A retry writes nothing, but still waits for the oracle to reach the timestamp of its first attempt.
             _ if outcome.batch.is_empty() => outcome.reply.min_commit_ts.max(outcome.reply.commit_ts),
             None if max_commit_ts.is_zero() => {
                 return Err(ExecuteError::ClockUnknown { region: basis.leadership.region }.into());
@@ -287,7 +288,7 @@ impl WriteCommand for Prewrite {
     }
 }
 
-/// The outcome of a prewrite whose transaction began below `safe_point`; `None` for any other prewrite.
+/// The outcome of a prewrite whose `start_ts` is below the GC `safe_point`; `None` for any other prewrite.
 fn reject_below<V: ReadView>(
     command: &Prewrite,
     view: &V,

@@ -1,11 +1,11 @@
-//! Range latches order a range deletion with the commands on keys in that range.
+//! Range latches keep a range deletion from running concurrently with commands on keys in that range.
 //!
-//! A command acquires a [`Pass`] for its region before its latches, and holds the pass until the outcome of its write
-//! is known. A deletion waits for all existing passes of the region. A command with keys in the range then gets no pass
-//! until the deletion drops its [`RangeLatch`].
+//! Each region has a read-write lock. A command takes the read lock, called a [`Pass`], before its key latches, and
+//! keeps it until the outcome of its write is known. A deletion takes the write lock, which waits for those commands,
+//! and registers its range. Later commands on keys in the range wait until the deletion drops its [`RangeLatch`].
 //!
-//! No ordering is needed across regions. A write that was decided before a split or a merge is either applied before
-//! that split or merge, or never applied.
+//! A lock per region is sufficient even if regions split or merge. A write that was decided before a split or a merge
+//! is either applied before that split or merge, or never applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,15 +21,14 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::Executor;
 
-/// When the table has this many regions, the regions without a pass or a latch are removed.
+/// When the table reaches this size, the entries of regions whose lock is not in use are removed.
 const REGIONS_MAX: usize = 1 << 16;
 
 type OfRegion = Arc<RwLock<Vec<Latched>>>;
 
-/// A shared guard. While it exists, no new range latch is granted in the region.
+/// A command's read lock on its region. While any such lock is held, no range deletion can start in the region.
 pub(super) type Pass = OwnedRwLockReadGuard<Vec<Latched>>;
 
-/// The range latches of one store.
 #[derive(Debug, Default)]
 pub(super) struct RangeLatches {
     regions: Mutex<BTreeMap<RegionId, OfRegion>>,
@@ -40,8 +39,8 @@ pub(super) struct RangeLatches {
 pub(super) struct Latched {
     lower: Bytes,
     upper: Bytes,
-    /// Write-locked until the latch is dropped. An `RwLock` wakes its waiters in order, and a `watch` channel does not,
-    /// so this choice keeps simulations repeatable.
+    /// Write-locked until the [`RangeLatch`] is dropped; waiters wait for the read lock. Unlike a `watch` channel, an
+    /// `RwLock` wakes its waiters in order, which keeps simulations deterministic.
     released: Arc<RwLock<()>>,
 }
 
@@ -100,8 +99,8 @@ impl RangeLatches {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Acquires a [`Pass`], which holds off new range deletions in `region`. First waits for each running deletion for
-    /// whose range `has_keys` is true.
+    /// Waits for the running range deletions that cover the command's keys, and then acquires a [`Pass`], which blocks
+    /// new range deletions in `region`. `has_keys` tells whether a range contains a key of the command.
     pub(super) async fn pass_ranges(
         &self,
         region: RegionId,
@@ -112,7 +111,7 @@ impl<E: Engine> Executor<E> {
         if let Some(pass) = at_once.filter(|pass| !pass.iter().any(is_in_the_way)) {
             return Ok(pass);
         }
-        // The box keeps this rare path out of the future of every command.
+        // Boxed, so that this rare path does not enlarge the future of every command.
         self.wait_for_keys(self.range_latches.pass(region, is_in_the_way)).boxed().await
     }
 

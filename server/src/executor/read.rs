@@ -1,5 +1,5 @@
-//! Transactional reads: Get, BatchGet and Scan. A read takes no latch and writes no log entry.
-//! A long read runs in bounded steps, and each step waits for response memory. Later steps of a scan use the read pool.
+//! Transactional reads: Get, BatchGet and Scan. A read takes no latch and writes no log entry. A long read runs in
+//! bounded steps, and each step waits for memory for its results. Later steps of a scan use the read pool.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange, ReadView, reading_together};
@@ -33,7 +33,7 @@ pub struct RegionScan {
 }
 
 impl RegionScan {
-    /// Takes the view of this scan. A standby may lower the scan's timestamp.
+    /// Takes the read view for this scan. A standby may lower the scan's timestamp.
     pub(super) async fn view<E: Engine>(
         &mut self,
         executor: &Authorized<'_, E>,
@@ -49,7 +49,7 @@ struct Scanning<V> {
     view: RegionView<V>,
     /// The part that remains to be read.
     rest: RegionScan,
-    /// The range after NoKV's reserved keys, if the scan skips those keys and has yet to continue beyond them.
+    /// The range to scan after `rest`. Set if NoKV's reserved keys, which the scan skips, split the range in two.
     then: Option<(Bytes, Bytes)>,
     step_bytes: usize,
     pairs: Vec<Pair>,
@@ -68,7 +68,7 @@ impl<V: ReadView> Steps for Scanning<V> {
         };
         let part = step.execute(&self.view.view)?;
         let (pairs, bytes) = (part.pairs.len(), part.pairs.iter().map(Pair::bytes).sum());
-        // Spare capacity is not counted as response memory, so a mostly empty vector is copied instead of kept.
+        // Reuse the step's vector only if it is at least half full: the memory limits do not count spare capacity.
         if self.pairs.is_empty() && pairs >= part.pairs.capacity() / 2 {
             self.pairs = part.pairs;
         } else {

@@ -1,5 +1,5 @@
-//! The caller of a request, and the request's properties other than its command. The service decodes both once.
-//! Transactional commands run on an [`Authorized`] executor, because their results depend on both.
+//! Who sent a request ([`Caller`]), and the request's options ([`RequestInfo`]). The result of a transactional command
+//! depends on both, so such commands run on an [`Authorized`] executor, which carries them.
 
 use std::fmt;
 use std::ops::Deref;
@@ -11,7 +11,7 @@ use nokv_percolator::{Key, LockInfo, Timestamp};
 
 use super::{Executor, ReadTag, StandbyWait};
 
-/// The client library that sent a request. A later variant needs more safeguards than an earlier variant.
+/// The client library that sent a request. The variants are ordered by how many safeguards the store applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientKind {
     /// NoKV's Rust client.
@@ -19,7 +19,7 @@ pub(crate) enum ClientKind {
     Own,
     /// Another client, which does not know about NoKV's reserved keys.
     Foreign,
-    /// TiKV's Rust client, or a binding of that client. It is also foreign.
+    /// TiKV's Rust client, or a binding of that client. The safeguards for `Foreign` apply too.
     ClientRust,
 }
 
@@ -27,12 +27,14 @@ pub(crate) enum ClientKind {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RequestInfo {
     pub(crate) client: ClientKind,
-    /// The request is part of a `Mutate`, whose commit timestamp is only a lower bound.
+    /// The request comes from `Client::mutate`, which chooses its commit timestamp before the prewrite. The store may
+    /// commit at a later timestamp.
     pub(crate) is_mutate: bool,
-    /// The cluster history in which the client looked up the ids in its keys; 0 = any history.
+    /// Requires that the cluster has lost no data since the client looked up the ids in its keys: the request is
+    /// rejected unless this is the id of the current history (see `admission/history.rs`). 0 = no check.
     pub(crate) history: u64,
     pub(crate) read_tag: ReadTag,
-    /// The start of the export that this read belongs to; zero for other requests.
+    /// The start timestamp of the export that this read belongs to; zero for other requests.
     pub(crate) export_ts: Timestamp,
     /// Set if the store must wait for a semi-synchronous standby, because the client does not.
     pub(crate) standby_wait: Option<StandbyWait>,
@@ -47,7 +49,6 @@ pub(crate) trait Caller: Sync {
 /// The transactional keys that a caller may write.
 pub(crate) enum WritableKeys {
     All,
-    /// The keys that these permissions cover.
     Granted(Arc<Rights>),
     /// No keys: the caller's credentials have expired since the request was admitted.
     Nothing,
@@ -68,7 +69,8 @@ impl WritableKeys {
         matches!(self, Self::All) || key.decode().is_ok_and(|key| self.contains(&key))
     }
 
-    /// True if every key that `lock` names is writable. Rolling back one key of an async commit rolls back all keys.
+    /// True if the lock's key, its primary and all its secondaries are writable. The secondaries count because rolling
+    /// back one key of an async commit rolls back the whole transaction.
     pub(super) fn may_change(&self, lock: &LockInfo) -> bool {
         lock.secondaries.iter().chain([&lock.primary, &lock.key]).all(|key| self.contains(key))
     }
@@ -77,8 +79,8 @@ impl WritableKeys {
 /// Access to the executor for a request whose keys have been checked against its caller's permissions. Handlers get
 /// this type only from a [`GuardedExecutor`](crate::service::GuardedExecutor).
 ///
-/// It dereferences to the [`Executor`]. Its own methods for transactional writes hide the executor's unrestricted
-/// methods, and reject a change to a lock that names a key which the caller may not write.
+/// This type dereferences to the [`Executor`], but has its own methods for transactional writes. They refuse to change
+/// a lock whose primary or secondaries include a key that the caller may not write.
 pub struct Authorized<'a, E: Engine> {
     pub(super) executor: &'a Executor<E>,
     pub(super) caller: &'a dyn Caller,

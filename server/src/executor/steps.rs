@@ -4,7 +4,7 @@
 use nokv_engine::Engine;
 
 use super::{ExecuteError, Executor};
-use crate::read_pool::{Admission, Turn};
+use crate::read_pool::{ReadStage, Turn};
 use crate::response_memory::Growing;
 
 /// Steps of a scan before its thread goes to the next read.
@@ -34,17 +34,17 @@ impl<E: Engine> Executor<E> {
     }
 
     async fn run_steps_in_pool<S: Steps>(&self, mut scan: S, answer: &mut Growing) -> Result<S, ExecuteError> {
-        let mut admission = Admission::New;
+        let mut stage = ReadStage::New;
         loop {
             answer.room().await?;
             let mut lent = answer.for_other_thread();
             let job = move |turn: &Turn<'_>| (take_turn(&mut scan, &mut lent, turn), scan, lent);
             let is_done;
-            (is_done, scan, *answer) = self.read_pool.run(admission, job).await?;
+            (is_done, scan, *answer) = self.read_pool.run(stage, job).await?;
             if self.reported(is_done)? {
                 return Ok(scan);
             }
-            admission = Admission::Continued;
+            stage = ReadStage::Continued;
         }
     }
 

@@ -1,5 +1,5 @@
-//! The write sequence of every transactional command: admit, latch, view, decide, propose, respond.
-//! Commands differ only in their [`Plan`]. This file defines the order of the steps, and what is held between them.
+//! The write sequence of every transactional command: admit, latch, take a read view, decide, propose, respond. To
+//! *decide* a command is to compute its write batch and its reply. Commands differ only in their [`Plan`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,30 +19,29 @@ use super::{Authorized, ExecuteError, Executor, Rejection, WritableKeys, WriteCo
 use crate::slow_log::stages;
 use crate::statistics::KeyKind;
 
-/// The maximum number of times that a command releases its latches to call the oracle. A limit is needed because other
-/// writes of a hot key may use up the timestamps of each response.
+/// The maximum number of times that a command releases its latches to call the oracle. Without a limit, a command on a
+/// hot key could loop forever, because other writes may use up the new timestamps before it has its latches again.
 const ORACLE_CALLS_MAX: u32 = 8;
 
-/// How a command is decided. Its methods run under the command's latches, and cannot wait.
+/// How a command computes its write batch and its reply. The methods run under the command's latches, and cannot wait.
 pub(super) trait Plan: Send {
     type Command: WriteCommand;
 
     fn command(&self) -> &Self::Command;
 
-    /// Prepares the decision, and returns a request if the decision needs the oracle. The write sequence then releases
-    /// the latches, calls the oracle, and starts again. If the oracle fails, the command is decided without its
-    /// response.
+    /// Runs before `decide`, and returns a request if the command needs the oracle. The write sequence then releases
+    /// the latches, calls the oracle, and starts again. If the oracle fails, `decide` runs without the response.
     fn prepare<E: Engine>(&mut self, _executor: &Executor<E>, _leadership: Leadership) -> Option<OracleRequest> {
         None
     }
 
-    /// Decides the command. Nothing is written yet.
+    /// Computes the command's write batch and reply. Nothing is written yet.
     fn decide<E: Engine>(&mut self, executor: &Executor<E>, basis: &Basis<E>) -> Result<Decision<Self>, Rejection>;
 }
 
 type ReplyOf<P> = <<P as Plan>::Command as WriteCommand>::Reply;
 
-/// The data on which a command is decided.
+/// The input of [`Plan::decide`]: the read view, and the region's state when the view was taken.
 pub(super) struct Basis<E: Engine> {
     pub(super) view: PendingView<E::View>,
     pub(super) leadership: Leadership,
@@ -57,7 +56,8 @@ pub(super) struct Decision<P: Plan + ?Sized> {
     /// Guards that are held until the batch is applied: the command's in-memory locks, and the result of `hold_copies`,
     /// which keeps change feeds, backups and standbys from advancing past the new locks.
     pub(super) held: (Option<InMemoryLockGuard>, Option<Arc<Timestamp>>),
-    /// The commit timestamp that the store has chosen, or zero. The response waits until the oracle has passed it.
+    /// The commit timestamp that the store has chosen, or zero. The response is delayed until the oracle can allocate
+    /// no lower timestamp, so that the client's next transaction sees the commit.
     pub(super) chosen_ts: Timestamp,
 }
 
@@ -67,7 +67,7 @@ impl<P: Plan> Decision<P> {
     }
 }
 
-/// The plan of a command that needs only its view.
+/// The plan of a command that needs only a read view, and never the oracle.
 impl<C: WriteCommand> Plan for &C {
     type Command = C;
 
@@ -87,8 +87,9 @@ impl<E: Engine> Authorized<'_, E> {
     /// Dropping the future does not cancel a command that has been proposed.
     ///
     /// # Errors
-    /// See [`ExecuteError`]. After [`RegionError::StaleCommand`] the outcome is unknown; after any other error, the
-    /// command has no effect.
+    /// See [`ExecuteError`]. After [`RegionError::StaleCommand`] the outcome is unknown. A commit that a
+    /// semi-synchronous standby has not confirmed stays committed, but returns [`RegionError::ServerIsBusy`]. After any
+    /// other error, the command has no effect.
     pub async fn write<C: WriteCommand>(
         &self,
         context: &RequestContext,
@@ -97,14 +98,14 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(self.run(context, &mut &*command).await?)
     }
 
-    /// The write sequence.
+    /// Runs a command through all steps of a write: admit, latch, take a read view, decide, propose, respond.
     pub(super) async fn run<P: Plan>(&self, context: &RequestContext, plan: &mut P) -> Result<ReplyOf<P>, Rejection> {
         let AdmittedCommand { charge, lost_keys } = self.admit_command(context, plan.command()).await?;
         let (latches, pass, basis) = self.latch_and_view(context, plan, lost_keys).await?;
         let Decision { outcome: Outcome { batch, reply }, held, chosen_ts } = self.decide(context, plan, &basis)?;
         let (command, progress) = (plan.command(), plan.command().progress(&basis.view, &reply));
         let Basis { view: PendingView { applied: view, pending }, leadership, leader_ts, permit, .. } = basis;
-        // A view keeps old data on disk, so it must not be held during replication.
+        // Release the read view before replication, because a view keeps old data on disk.
         drop(view);
         let handover = self.lock_waits.wake_waiters(encoded(command), &batch);
         if batch.is_empty() {
@@ -116,11 +117,11 @@ impl<E: Engine> Authorized<'_, E> {
         } else {
             let keys = command.keys().filter(|_| !failpoint::is_on(RELEASE_LATCHES_EARLY));
             let place = self.pending_writes.enter(keys, &batch, leadership, &pending).holding(pass);
-            // Later commands cannot read a large write from the queues, so it keeps its latches until it is applied.
+            // A large write keeps its latches until it is applied, because `pending_writes` does not hold its batch.
             let (kept, released) = if place.keeps_latches() { (Some(latches), None) } else { (None, Some(latches)) };
             let handover = if kept.is_some() { handover.without_next() } else { handover };
             let applied = self.propose(&permit, batch, Box::new((held, kept, charge)), Some(Box::new(place)));
-            // The latches are released after the proposal, so that a key's proposals are in the order of the decisions.
+            // Release the latches only after proposing, so that the writes of a key are proposed in latch order.
             drop((released, pending));
             handover.wait().await;
             let unsynced = leader_ts.is_none().then_some(leadership);
@@ -131,7 +132,7 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(reply)
     }
 
-    /// Takes the latches of a command, and the view on which the command is decided.
+    /// Takes the latches of a command, and then its read view. Calls the oracle first if the plan needs that.
     async fn latch_and_view<P: Plan>(
         &self,
         context: &RequestContext,
@@ -150,8 +151,8 @@ impl<E: Engine> Authorized<'_, E> {
                     break (pending, view, permit);
                 }
                 drop(view);
-                // The pending writes follow a failed write, or belong to another term or key range. Wait for them. The
-                // latches keep new pending writes out, so the next iteration finds none.
+                // The pending writes cannot be read: an earlier write has failed, or the term or key range has changed.
+                // Wait for them to finish. The latches keep new writes out, so the next iteration finds none.
                 self.wait_for_keys(pending.outcome().boxed()).await?;
             };
             let leadership = Leadership::of(&view);
@@ -169,8 +170,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
     }
 
-    /// Decides a command, and applies the checks that depend on the decision. A command that writes nothing skips those
-    /// checks, so that a retry always learns the result of its first attempt.
+    /// Computes a command's write batch and reply, and then checks that the batch may be written. A command that writes
+    /// nothing skips those checks, so that a retry always learns the result of its first attempt.
     fn decide<P: Plan>(
         &self,
         context: &RequestContext,
@@ -216,7 +217,7 @@ impl<E: Engine> Authorized<'_, E> {
             || failpoint::is_on(ANSWER_BEFORE_PENDING_WRITES)
             || self.wait_for_keys(pending.outcome().boxed()).await?;
         if !is_confirmed {
-            // If the cause is a new leader or a split, the routing error tells the client more.
+            // If the write failed because of a leader change or a split, return that more specific region error.
             self.admit(context, [])?;
             return Err(RegionError::earlier_write_failed().into());
         }
@@ -229,7 +230,7 @@ impl<E: Engine> Executor<E> {
         self.wait_for_keys(self.latches.acquire(keys)).await
     }
 
-    /// Waits for `others`, which are commands on the same keys, up to the latch timeout.
+    /// Waits for `others`, a future that completes when other commands release the keys, up to the latch timeout.
     pub(super) async fn wait_for_keys<F: Future>(&self, others: F) -> Result<F::Output, RegionError> {
         let in_time = pin!(tokio::time::timeout(self.options.latch_wait_max, others));
         stages::latch(in_time).await.map_err(|_| RegionError::ServerIsBusy {

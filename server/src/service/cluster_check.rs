@@ -17,10 +17,11 @@ use tonic::metadata::MetadataMap;
 use crate::admin::StoreHandshake;
 use crate::response_memory::Connection;
 
-/// Compares the [`Recipient`] of any call with this node.
+/// Checks that the cluster id and the store id in a call's headers ([`Recipient`]) are those of this node.
 pub(super) struct RecipientCheck<E: Engine> {
     handshake: StoreHandshake<E>,
-    /// Cached once the cluster id is known, because the handshake's lock may be held during a disk sync.
+    /// This node's ids, cached once the cluster id is known. Reading them from `handshake` takes a lock that may be
+    /// held during a disk sync.
     this: OnceLock<Recipient>,
 }
 
@@ -33,8 +34,9 @@ impl<E: Engine> RecipientCheck<E> {
         Recipient::check(headers, || self.this())
     }
 
-    /// Closes the connection if the client has dialled the host name of another store. This check is for clients that
-    /// name no recipient. It runs on the first call to a store or to placement, and on each timestamp stream.
+    /// Closes the connection if the client has dialled a host name that belongs to another store, so that the client
+    /// resolves the name again. This protects clients that send no store id in their headers. The check runs on a
+    /// connection's first call to a store or to placement, and whenever a timestamp stream is opened.
     pub(super) fn check_name(&self, uri: &Uri, connection: &Arc<Connection>) {
         let is_first = connection.is_by_name.get().is_none()
             && ["/pdpb.", "/tikvpb.", "/tinykvpb."].iter().any(|package| uri.path().starts_with(package));
@@ -56,7 +58,7 @@ impl<E: Engine> RecipientCheck<E> {
     }
 }
 
-/// Compares the cluster id of requests with that of this store.
+/// Checks that the cluster id in a request's context is the id of this store's cluster.
 #[derive(Default)]
 pub(crate) struct ClusterCheck {
     doorkeeper: Option<Arc<dyn Doorkeeper>>,
@@ -94,7 +96,7 @@ impl ClusterCheck {
             return Ok(());
         }
         let Some(doorkeeper) = &self.doorkeeper else { return Ok(()) };
-        // `introduce` fails on a store that has left its cluster. Such a store has no cluster id.
+        // `introduce` returns this store's ids. It fails if the store has left its cluster; the cluster id is then 0.
         let hello = doorkeeper.introduce(StoreId(0)).unwrap_or_default();
         self.own.fetch_max(hello.cluster_id, Ordering::Relaxed);
         let own = match hello.cluster_id {

@@ -18,11 +18,12 @@ use super::RequestScope;
 use super::handlers::answer::Answer;
 use crate::executor::ClientKind;
 
-/// Half of the Java client's timeout. A leader transfer takes about three round trips.
+/// The longest delay: half of the Java client's timeout. A leader transfer takes about three round trips.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 const POLL: Duration = Duration::from_millis(5);
 
-/// Returns the response of `served`. If a new leader takes over soon, a `not_leader` error names that leader.
+/// Returns the response of `served`. If that is a `not_leader` error without a hint, first waits up to [`WAIT_MAX`] for
+/// a new leader, and adds the hint.
 pub(super) fn with_next_leader<'a, E: Engine, A: Answer>(
     raftstore: &'a Raftstore<E>,
     scope: &'a RequestScope,
@@ -45,7 +46,7 @@ pub(super) fn with_next_leader<'a, E: Engine, A: Answer>(
 async fn next_leader<E: Engine>(raftstore: &Raftstore<E>, region: RegionId) -> Option<Peer> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
-        // This store counts as the leader until its transferee campaigns.
+        // Ignore this store: during a leader transfer, it is listed as the leader until the target starts its election.
         let leader = raftstore.region(region)?.state.leader.filter(|peer| peer.store_id != raftstore.store_id().0);
         if leader.is_some() || Instant::now() >= deadline {
             return leader;

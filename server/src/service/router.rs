@@ -1,5 +1,5 @@
-//! The router passes each request to the service that its path names. It calls the services for reads and writes
-//! directly, because tonic's router costs more than some reads do. All other services go through tonic's router.
+//! The router passes each request to the service that its path names. It calls the key-value services directly, because
+//! tonic's router costs more than a cheap read does. All other services go through tonic's router.
 //!
 //! The memory of a response is charged to the request's connection. A service gets the caller from the request's
 //! extensions, with `RequestScope::of`.
@@ -25,7 +25,7 @@ use tonic::{Code, Status};
 use super::cluster_check::RecipientCheck;
 use super::node_calls::{check, refused};
 use super::nokv_go::store::GoClientService;
-use super::permissions::{Admission, NOT_ADMITTED, NoOldClients};
+use super::permissions::{Authorizer, NOT_ADMITTED, NoOldClients};
 use super::tikv::TikvService;
 use super::tinykv::TinyKvService;
 use crate::response_memory::{Connection, Within, counted_body};
@@ -41,8 +41,8 @@ pub(super) struct Router<E: Engine> {
     pub(super) others: Routes,
     pub(super) recipient: Arc<RecipientCheck<E>>,
     /// Checks the caller's permission for each call.
-    pub(super) admission: Arc<Admission>,
-    /// Set by `--no-old-clients`. A caller then counts as NoKV's Rust client only if it sends that client's headers.
+    pub(super) authorizer: Arc<Authorizer>,
+    /// Set by `--no-old-clients`. NoKV's Rust client is then recognized only by its headers, not by its user agent.
     pub(super) no_old_clients: Option<NoOldClients>,
 }
 
@@ -54,27 +54,27 @@ impl<E: Engine> Clone for Router<E> {
             go_client: self.go_client.clone(),
             others: self.others.clone(),
             recipient: self.recipient.clone(),
-            admission: self.admission.clone(),
+            authorizer: self.authorizer.clone(),
             no_old_clients: self.no_old_clients,
         }
     }
 }
 
 impl<E: Engine> Router<E> {
-    /// Checks that the sender may make this call, and attaches its scope to the request.
+    /// Checks that the caller may make this call, and attaches the caller's identity (`RequestScope`) to the request.
     fn admit(&self, request: &mut Request<Body>, connection: &Connection) -> Result<(), Status> {
         // Check first that the request is meant for this cluster. A caller that has reached another cluster would
         // otherwise get a permission error, which it does not retry.
         self.recipient.check(request.headers())?;
         if let Some(peer) = connection.peer() {
             request.extensions_mut().insert(peer.clone());
-            check(peer, request, &self.admission.access)
-                .inspect_err(|denial| self.admission.note_denial(request, connection, denial))?;
-            if let Some(audited) = self.admission.audited(request.uri().path(), connection) {
+            check(peer, request, &self.authorizer.access)
+                .inspect_err(|denial| self.authorizer.note_denial(request, connection, denial))?;
+            if let Some(audited) = self.authorizer.audited(request.uri().path(), connection) {
                 request.extensions_mut().insert(audited);
             }
         }
-        if let Some(scope) = self.admission.admit(request, connection)? {
+        if let Some(scope) = self.authorizer.admit(request, connection)? {
             scope.attach_to(request.extensions_mut());
         }
         if let Some(marker) = self.no_old_clients {
@@ -89,7 +89,6 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     type Error = Infallible;
     type Future = Responding;
 
-    /// All services are always ready.
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
@@ -115,9 +114,9 @@ impl<E: Engine> Service<Request<Body>> for Router<E> {
     }
 }
 
-/// True if the caller may be NoKV's Rust client, of any release, which must not get large responses. A large response
-/// would break its stream, whereas a rejection makes the client request less data. The client is recognized by its user
-/// agent: none on unary calls, and tonic's on streams.
+/// True if the caller may be NoKV's Rust client, of any release. That client sends no user agent on unary calls, and
+/// tonic's user agent on streams. Large responses to that client are replaced with an error: a large response would
+/// break its stream, whereas the error makes the client request less data.
 fn takes_small_only(request: &Request<Body>) -> bool {
     request.headers().get(USER_AGENT).is_none_or(|agent| {
         agent.as_bytes().starts_with(b"tonic/") && request.uri().path() == "/tikvpb.Tikv/BatchCommands"

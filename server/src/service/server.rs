@@ -45,7 +45,7 @@ use super::calls::Calls;
 use super::cluster_check::{ClusterCheck, RecipientCheck};
 use super::nokv_go::placement::GoPlacementService;
 use super::nokv_go::store::GoClientService;
-use super::permissions::Admission;
+use super::permissions::Authorizer;
 use super::router::Router;
 use super::serve_each::serve_each;
 use super::tikv::TikvService;
@@ -142,7 +142,7 @@ impl<E: Engine> GrpcServer<E> {
         let listed = placement.map(|_| PLACEMENT_NAMES.to_vec()).unwrap_or_default();
         reflection(&listed)?;
         let (router, memory) = (
-            Router { tinykv, tikv, go_client, others, recipient, admission: Arc::default(), no_old_clients: None },
+            Router { tinykv, tikv, go_client, others, recipient, authorizer: Arc::default(), no_old_clients: None },
             ResponseMemory::default(),
         );
         Ok(Self { server, router, cluster, health, stall, raft, stopping, memory, listed })
@@ -152,7 +152,7 @@ impl<E: Engine> GrpcServer<E> {
     /// resolve locks that a user has no permission to resolve.
     #[must_use]
     pub fn with_access(mut self, access: Access, node: Option<Client>, audit: Audit) -> Self {
-        self.router.admission = Arc::new(Admission::new(access, node, audit));
+        self.router.authorizer = Arc::new(Authorizer::new(access, node, audit));
         self
     }
 

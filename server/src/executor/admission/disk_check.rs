@@ -1,6 +1,8 @@
-//! The disk check detects a store that was started from an old copy of its disk, such as a volume snapshot. Only
-//! placement can tell; see `pd_client/receipt.rs`. The first requests wait for placement's response. If placement does
-//! not respond, the store serves only the requests that do not depend on placement.
+//! The disk check detects that a store was started from an outdated copy of its disk, such as a volume snapshot.
+//! Placement makes the check (see `pd_client/receipt.rs`), and this module keeps the result.
+//!
+//! The first requests after a start wait for the result. If placement does not respond in time, the store rejects the
+//! requests that depend on the result, such as reads on a standby cluster, and serves the rest.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +29,7 @@ pub(super) enum DiskStatus {
     Held(Hold),
 }
 
-/// Why a store serves no requests.
+/// Why a store rejects all requests: its own disk, or placement's disk, was restored from an older snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hold {
     OldDisk,
@@ -60,12 +62,12 @@ impl From<Hold> for RegionError {
 #[derive(Debug, Default)]
 pub(crate) struct DiskCheck {
     is_accepted: AtomicBool,
-    /// The standby mark (replication role) that placement expects of the regions. Set only if the store has ever run on
-    /// an old disk, because only then can a region have lost its mark.
+    /// The replication role that the regions should have according to placement. Set only if the store has ever run on
+    /// an outdated disk, because only then can a region have lost a change of its role.
     pub(super) mark: watch::Sender<Option<StandbyMark>>,
     /// True if `mark` is set. Requests test this flag first, so that they normally avoid the lock of `mark`.
     has_mark: AtomicBool,
-    /// Ignored while `is_accepted` is set.
+    /// Why the store rejects all requests. Ignored while `is_accepted` is set.
     hold: Mutex<Option<Hold>>,
     arrived: Notify,
     deadline: OnceLock<Instant>,
@@ -81,7 +83,7 @@ impl DiskCheck {
         check
     }
 
-    /// Records that placement has accepted the disk. `mark` is the new value of the field `mark`.
+    /// Records that placement has accepted the disk. `mark` is the role that placement expects of the regions, if any.
     pub(crate) fn conclude(&self, mark: Option<StandbyMark>) {
         self.mark.send_if_modified(|known| std::mem::replace(known, mark) != mark);
         self.has_mark.store(mark.is_some(), Ordering::Release);
@@ -91,7 +93,7 @@ impl DiskCheck {
         }
     }
 
-    /// Stops the store from serving. Returns false if the store was already held for this reason.
+    /// Makes the store reject all requests. Returns false if the store was already rejecting them for the same reason.
     pub(crate) fn hold(&self, hold: Hold) -> bool {
         let is_news = self.hold.lock().replace(hold) != Some(hold);
         self.is_accepted.store(false, Ordering::Release);
@@ -102,8 +104,8 @@ impl DiskCheck {
         self.is_accepted.load(Ordering::Acquire) || failpoint::is_on(SERVE_BEFORE_RECEIPT)
     }
 
-    /// Returns the status of the disk, and the standby mark that a region has lost with an old disk, if any. `mark` is
-    /// the region's current standby mark.
+    /// Returns the result of the disk check. If `mark`, a region's replication role, is out of date because the disk
+    /// was restored from an older snapshot, also returns the role that the region should have.
     pub(super) fn status(&self, mark: &StandbyMark) -> (DiskStatus, Option<StandbyMark>) {
         let status = match self.has_passed() {
             true => DiskStatus::Accepted,
@@ -113,18 +115,18 @@ impl DiskCheck {
         (status, due.filter(|due| mark.epoch < due.epoch && mark.state != due.state))
     }
 
-    /// Fails if a [`Hold`] stops the store from serving.
+    /// Fails if the store must reject all requests; see [`Hold`].
     pub(crate) fn admit(&self) -> Result<(), RegionError> {
         let hold = if self.has_passed() { None } else { *self.hold.lock() };
         hold.map_or(Ok(()), |hold| Err(hold.into()))
     }
 
-    /// The error to return if placement runs on old disks, which stops all stores of the cluster from serving.
+    /// The error to return if placement runs on outdated disks. In that case every store rejects all requests.
     pub(super) fn cluster_hold(&self) -> Option<RegionError> {
         self.admit().err().filter(|_| *self.hold.lock() == Some(Hold::OldPlacement))
     }
 
-    /// Waits for the check. Returns false if placement has not responded in time, and fails if the store is held.
+    /// Waits for the disk check. Returns false on a timeout, and fails if the store must reject all requests.
     pub(crate) async fn is_accepted(&self) -> Result<bool, RegionError> {
         self.wait().await;
         self.admit().map(|()| self.has_passed())
@@ -134,7 +136,7 @@ impl DiskCheck {
         if self.has_passed() {
             return;
         }
-        // The box keeps the timer out of the future of every request.
+        // Boxed, so that the timer does not enlarge the future of every request.
         Box::pin(async {
             let arrived = self.arrived.notified();
             let deadline = *self.deadline.get_or_init(|| Instant::now() + WAIT_MAX);

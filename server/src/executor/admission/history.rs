@@ -1,8 +1,10 @@
 //! Rejects requests that depend on data which the cluster has lost. A *history* is a period in which the cluster has
-//! lost no commit, like a timeline in PostgreSQL. See `docs/design/histories.md`. A request is rejected if its keys
-//! contain an id that the client looked up in an earlier history, or if its transaction began before a loss of data.
+//! lost no commit, like a timeline in PostgreSQL. Each loss begins a new history; see `docs/design/histories.md`.
 //!
-//! Every timestamp from placement carries the current history, so most requests need no call to placement.
+//! A transaction cannot write if it may have read lost data. A request is also rejected if its keys contain an id, such
+//! as the id of a space, that the client looked up in an earlier history.
+//!
+//! Placement sends the id of the current history with every timestamp, so most requests need no extra call.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +27,8 @@ const LINEAGE_WAIT_MAX: Duration = Duration::from_millis(500);
 pub(super) struct KnownHistory {
     /// The list of histories that placement returned last; `None` in a cluster without placement.
     lineage: Option<Mutex<Lineage>>,
-    /// The highest epoch of a standby mark (not a `RegionEpoch`) under which `check_history` has called placement.
+    /// The highest epoch of a region's replication role (`StandbyMark::epoch`) for which `check_history` has fetched
+    /// the current history id from placement.
     checked_epoch: AtomicU64,
 }
 
@@ -35,9 +38,11 @@ impl KnownHistory {
     }
 }
 
-/// The timestamp up to which `history` has all commits of the previous history. After an election, `branch_ts` is the
-/// oracle's stored upper bound, which is ahead of the data if the disks were copied from a running cluster. `receipts`,
-/// a timestamp that placement raises with each of its writes, is not ahead, so the lower of the two counts.
+/// The timestamp up to which `history` contains all commits of the previous history. Normally this is `branch_ts`.
+///
+/// If `history` began with an election in placement, `branch_ts` is the upper bound that the oracle had reserved. On
+/// disks that were copied from a running cluster, that bound is ahead of the data. `receipts` is the last allocated
+/// timestamp that placement wrote to disk, and is not ahead of the data. So the lower value is used.
 fn kept_up_to(history: &History) -> u64 {
     if history.cause() == Cause::Election { history.branch_ts.min(history.receipts) } else { history.branch_ts }
 }
@@ -55,8 +60,8 @@ impl<E: Engine> Executor<E> {
         self.admission.history.lineage.is_some()
     }
 
-    /// If the transaction `start_ts` may have read data that is now lost, treats every key as restored since then. The
-    /// transaction's writes then fail with a write conflict.
+    /// Checks whether the transaction `start_ts` may have read data that the cluster has lost since. If so, returns a
+    /// [`RestoredKeys`] that covers all keys, so that every write of the transaction gets a write conflict.
     pub(super) async fn lost_keys(
         &self,
         permit: &Permit,
@@ -70,13 +75,13 @@ impl<E: Engine> Executor<E> {
         Ok(lost_at.map(|lost_at| RestoredKeys::after_loss(start_ts, lost_at)))
     }
 
-    /// If data that was read at `start_ts` may be lost, returns the first timestamp of the history after that loss.
+    /// If data that was read at `start_ts` may be lost, returns the first timestamp of the history that followed.
     ///
-    /// While placement is unavailable, this function fails unless this store has led `region` since `start_ts`.
+    /// Fails if placement is unavailable, unless this store has led `region` since `start_ts`.
     async fn loss_after(&self, region: RegionId, start_ts: Timestamp) -> Result<Option<Timestamp>, Rejection> {
         let (Some(known), Some(client)) = (&self.admission.history.lineage, self.client()) else { return Ok(None) };
-        // Wait for the disk check before reading the list of histories. If the check finds old disks, placement may
-        // record a loss of data by adding a history to that list.
+        // Wait until placement has checked this store's disk. If the disk was restored from an older snapshot,
+        // placement may record the loss as a new history, which the list of histories below must include.
         if !self.admission.disk_check.is_accepted().await? {
             return Err(Rejection::PlacementUnreachable);
         }
@@ -91,20 +96,21 @@ impl<E: Engine> Executor<E> {
             *known.lock() = lineage.map_err(|_| Rejection::PlacementUnreachable)?;
         }
         let lineage = known.lock();
-        // The transaction is affected if it began after the last commit that was kept, and before the new history.
-        // `Lineage::check_timestamp` makes a similar test with `begin_ts - 1`, because a resolved timestamp can be one
-        // below an allocated timestamp. `start_ts` is an allocated timestamp, so this test subtracts nothing.
+        // Find a loss for which `start_ts` lies between the last surviving commit and the start of the new history.
+        // `Lineage::check_timestamp` compares with `begin_ts - 1` instead, because it also checks resolved timestamps,
+        // which can be one below an allocated timestamp. `start_ts` is always an allocated timestamp.
         let loss = lineage.histories.iter().find(|it| kept_up_to(it) < start_ts.0 && start_ts.0 < it.begin_ts);
         Ok(loss.map(|it| Timestamp(it.begin_ts)))
     }
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Rejects a request whose context has a history id (`nokv_history`), unless the id is known to be the current id.
+    /// Rejects the request if it names a history (`Context.nokv_history`) that is not the cluster's current history, or
+    /// if the current history cannot be determined.
     ///
-    /// The id that came with this store's last timestamp may be stale in two cases: the store has restarted, perhaps on
-    /// another disk, or the region has a new standby mark, and so may have another cluster's data. In both cases the
-    /// store first allocates a new timestamp, which carries the current id.
+    /// The request's history id is compared with the id that came with this store's last timestamp. The store first
+    /// fetches a new timestamp if the ids differ, as they do after a restart. It also does so after the region's
+    /// replication role has changed, because the region may then contain another cluster's data.
     pub(in crate::executor) async fn check_history(&self, region: RegionId) -> Result<(), Rejection> {
         let (history, checked_epoch) = (self.request.history, &self.admission.history.checked_epoch);
         if history == 0 || !self.commit_order.has_oracle() {

@@ -1,12 +1,12 @@
-//! Admission decides whether a region serves a request. A command takes read views and builds proposals only through
-//! this module, and must name its [`Access`] to do so. A command therefore cannot omit a rule of `rules.rs`.
+//! Admission decides whether a region serves a request. A command gets read views and proposes writes only through this
+//! module, and must state its kind of [`Access`]. So no command can skip the checks in `rules.rs`.
 //!
 //! ```text
 //!   routing ──► check_before_view ──► view ──► check_after_view ──► command ──► Permit ──► propose
 //! ```
 //!
-//! Routing errors come first, in this order: store, region, leader, epoch, keys, term. The rules are in `rules.rs`.
-//! `reads.rs` adds the checks of a read's timestamp, and `steps.rs` the writes of restores and replication.
+//! Routing is checked first, in this order: store, region, leader, epoch, keys, term. `reads.rs` adds the checks of a
+//! read's timestamp. `steps.rs` admits the writes of restores and of replication between clusters.
 
 pub(crate) mod disk_check;
 mod export;
@@ -39,7 +39,8 @@ use super::budget::Charge;
 use super::{Executor, Rejection, WriteCommand};
 use crate::slow_log::stages;
 
-/// What a store knows about its disk and about the role and the history of its cluster. Clones share that knowledge.
+/// The store-wide state that admission needs: whether the store's disk is up to date, when the cluster has lost data,
+/// and the cluster's replication role. Clones share this state.
 #[derive(Clone)]
 pub(super) struct Admission {
     disk_check: Arc<DiskCheck>,
@@ -56,10 +57,9 @@ pub(super) struct Permit {
     state: RegionState,
 }
 
-/// What a transactional command has acquired before its latches.
 pub(super) struct AdmittedCommand {
     pub(super) charge: Charge,
-    /// Set if data was lost since the transaction began.
+    /// Set if the cluster has lost data that the transaction may have read. Its writes then get a write conflict.
     pub(super) lost_keys: Option<Box<RestoredKeys>>,
 }
 
@@ -69,7 +69,8 @@ impl Admission {
         Self { disk_check: Arc::new(DiskCheck::new(has_placement)), history, standby: Arc::default() }
     }
 
-    /// The state of a region that has `mark`. For an open region on a current disk, this method takes no mutex.
+    /// Collects the state of a region whose replication role is `mark`. Takes no mutex in the common case: the region
+    /// accepts writes, and the disk check has passed.
     fn state(&self, mark: StandbyMark) -> RegionState {
         let (disk, lost_mark) = self.disk_check.status(&mark);
         let mut state = RegionState { disk, mark, lost_mark, resolved_ts: None, is_fenced: None };
@@ -81,7 +82,7 @@ impl Admission {
 }
 
 impl Permit {
-    /// Checks a second kind of access, which the command turned out to need.
+    /// Checks an additional kind of access, such as [`Access::Write`] once the command has decided to take new locks.
     pub(super) fn check(&self, access: Access) -> Result<(), Rejection> {
         check_after_view(&self.state, access)
     }
@@ -98,13 +99,13 @@ impl<E: Engine> Executor<E> {
         self.admit_with(context, |region| check_keys(region, marks.as_deref(), keys))
     }
 
-    /// Like [`Executor::admit`], with the caller's check of the keys.
+    /// Like [`Executor::admit`], but checks the keys with `check_keys`.
     fn admit_with(
         &self,
         context: &RequestContext,
         check_keys: impl FnOnce(&Region) -> Result<(), RegionError>,
     ) -> Result<LeaderRegion, RegionError> {
-        // The term is checked last.
+        // Pass term 0, so that raftstore skips its check of the term. The term is checked last, below.
         let entered = self.raftstore.enter(&RequestContext { term: 0, ..context.clone() });
         let admitted = entered.map_err(|elsewhere| self.admission.disk_check.cluster_hold().unwrap_or(elsewhere))?;
         self.admission.disk_check.admit()?;
@@ -115,13 +116,14 @@ impl<E: Engine> Executor<E> {
         Ok(admitted)
     }
 
-    /// Admits every write of a client: transactional commands, raw writes and range deletions. A new check for all
-    /// writes belongs here, or in `rules.rs` if it depends on the region's state. A write that `adds_data` also needs
-    /// free disk space and memory.
+    /// Admits a client's write: a transactional command, a raw write or a range deletion. With `adds_data`, also checks
+    /// for free disk space and memory. Garbage collection, restores and replication do not call this function; they are
+    /// checked against `rules.rs` when they take their read view.
     ///
-    /// One request may be admitted several times, and a range deletion passes only its first key. Garbage collection,
-    /// restores and replication do not call this function; they pass the rules when they take their view.
-    /// Commits and rollbacks are admitted here too, so a rejection of those commands leaves their locks in place.
+    /// Add a check that applies to all writes here, or in `rules.rs` if it depends on the region's state. Note that:
+    /// - a request may be admitted more than once;
+    /// - for a range deletion, `keys` contains only the first key of the range;
+    /// - commits and rollbacks are admitted here too, and rejecting them leaves their locks in place.
     pub(super) async fn admit_write<'k>(
         &self,
         context: &RequestContext,
@@ -140,7 +142,7 @@ impl<E: Engine> Executor<E> {
         Ok((admitted, permit))
     }
 
-    /// Admits a transactional command. This function may wait for placement, so it runs before the latches.
+    /// Admits a transactional command. Call this before taking latches, because it may wait for placement.
     pub(super) async fn admit_command(
         &self,
         context: &RequestContext,
@@ -149,7 +151,8 @@ impl<E: Engine> Executor<E> {
         let (keys, access) = (command.keys().map(Key::as_encoded), Access::Command { locks_for: command.locks_for() });
         let (_, permit) = self.admit_write(context, keys, command.adds_data(), access).await?;
         let charge = self.budget.charge(command.bytes())?;
-        // Only a transaction that is old, or began before this leadership, can have begun before a loss of data.
+        // Check whether the cluster has lost data since the transaction began. The check calls placement, so it is
+        // skipped if `start_ts` is less than a second old and this store has led the region since then.
         let is_recent =
             |start_ts: &Timestamp| self.commit_order.is_recent(&self.raftstore, permit.region_id, *start_ts);
         let lost_keys = match command.locks_for().filter(|start_ts| !is_recent(start_ts)) {
@@ -159,7 +162,7 @@ impl<E: Engine> Executor<E> {
         Ok(AdmittedCommand { charge, lost_keys })
     }
 
-    /// Takes a view of the leader for `access`. The view's region contains `keys`.
+    /// Takes a read view on the leader. Checks that the region contains `keys`, and that its state allows `access`.
     pub(super) async fn view<'k>(
         &self,
         context: &RequestContext,
@@ -182,7 +185,7 @@ impl<E: Engine> Executor<E> {
         Ok(self.view(context, keys.iter().map(Key::as_encoded), Access::Maintain).await?.0)
     }
 
-    /// The caller must apply [`check_after_view`].
+    /// Takes a read view on the leader without checking the region's state. The caller must call [`check_after_view`].
     async fn unchecked_view<'k>(
         &self,
         context: &RequestContext,
@@ -195,7 +198,8 @@ impl<E: Engine> Executor<E> {
         Ok(view)
     }
 
-    /// Applies [`check_before_view`]. The first requests after a start wait here for placement's check of the disk.
+    /// Returns the region's state if it passes [`check_before_view`]. The first requests after a restart wait here
+    /// until placement has checked that the store's disk is up to date.
     async fn state_before_view(&self, context: &RequestContext, access: Access) -> Result<RegionState, Rejection> {
         self.admission.disk_check.wait().await;
         let state = self.admission.state(self.raftstore.standby_mark(context.region_id));
@@ -203,13 +207,14 @@ impl<E: Engine> Executor<E> {
         Ok(state)
     }
 
-    /// Prefers a routing error to `rejection`. A follower's state may be out of date, so the leader must decide.
+    /// Returns the request's routing error, such as `not_leader`, if there is one, and otherwise `rejection`. On a
+    /// follower, `rejection` may be based on stale state, so the client must be sent to the leader.
     fn routing_error_or(&self, context: &RequestContext, rejection: Rejection) -> Rejection {
         self.admit(context, []).err().map_or(rejection, Rejection::from)
     }
 
-    /// Queues `batch` for the Raft loop before it returns. The loop is woken when the returned future is first polled
-    /// or dropped, so that the caller can let further proposals join the same log entry.
+    /// Proposes `batch`. The batch is queued immediately, but the Raft loop is woken only when the returned future is
+    /// first polled or dropped. The caller can delay that, so that further proposals join the same log entry.
     ///
     /// The future resolves when the batch is applied or its outcome is unknown. `held` is dropped at that time, even if
     /// the future was dropped earlier.
@@ -222,7 +227,8 @@ impl<E: Engine> Executor<E> {
     ) -> impl Future<Output = Result<(), RegionError>> + Send + use<'_, E> {
         let Permit { region_id, term, epoch, state: RegionState { mark, .. } } = *permit;
         if !mark.is_open() {
-            // Raftstore applies a write to a closed region only if the write names the epoch of the region's mark.
+            // The region is a standby or is draining. Raftstore then applies only batches that carry the epoch of the
+            // region's replication role, so put that epoch at the start of the batch.
             let ops = std::mem::replace(&mut batch, Instruction::of_standby(Step::Fenced, mark.epoch, 0).batch());
             batch.append(&ops);
         }
@@ -242,7 +248,7 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// The result of placement's check of this store's disk.
+    /// The result of placement's check that this store's disk is not an outdated copy.
     pub(crate) fn old_disk_check(&self) -> &Arc<DiskCheck> {
         &self.admission.disk_check
     }

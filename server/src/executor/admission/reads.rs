@@ -1,5 +1,6 @@
-//! The views of reads. A transactional read is recorded before its view is taken, so that no transaction commits at or
-//! below its timestamp afterwards. After the view, the read is checked for versions that may have been removed.
+//! Takes the read views for read requests. Before the view is taken, a transactional read records its timestamp, so
+//! that no transaction commits at or below that timestamp afterwards. After the view is taken, the read is rejected if
+//! the versions that it needs may have been removed.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
@@ -51,7 +52,8 @@ impl<'a> ReadKeys<'a> {
 }
 
 impl<E: Engine> Authorized<'_, E> {
-    /// Takes the view of a transactional read, on the leader or on a follower. A standby may lower `read.version`.
+    /// Takes the read view for a transactional read, on the leader or on a follower. On a standby cluster, a
+    /// `read.version` of `Timestamp::MAX` is replaced with the resolved timestamp.
     pub(in crate::executor) async fn view_to_read(
         &self,
         context: &RequestContext,
@@ -74,8 +76,8 @@ impl<E: Engine> Authorized<'_, E> {
                 let blocked =
                     self.checked(self.commit_order.record_read(|| keys.listed(), read, self.request.read_tag))?;
                 match self.wait_for_locks(blocked).await {
-                    // Report the lock, except to a read of the newest version, which gets `server_is_busy`. Such a
-                    // client waits only for the first lock that it is shown, and bypasses later locks.
+                    // On a timeout, a Get reports the lock. A Get at `Timestamp::MAX` returns `server_is_busy` instead,
+                    // because its client waits only for the first lock that it sees, and bypasses later locks.
                     Err(lock) if matches!(keys, ReadKeys::One(_)) && read.version != Timestamp::MAX => {
                         return Ok(Err(KeyError::Locked(*lock)));
                     }
@@ -86,14 +88,15 @@ impl<E: Engine> Authorized<'_, E> {
         };
         let access = Access::Read { version: read.version, is_export: !self.request.export_ts.is_zero() };
         self.check_read_state(context, self.raftstore.standby_mark_of(&view)?, access).await?;
-        // Check the history id again. On a standby, `admit_read` may have fetched a timestamp that carried a new id.
+        // Check again that the cluster has lost no data since the client looked up the ids in its keys. On a standby,
+        // `admit_read` may have fetched a timestamp, and learned of such a loss from the response.
         self.check_history(context.region_id).await?;
         let versions = self.check_versions(&view, read.version, keys)?;
         Ok(versions.and(self.check_export(&view, read.version, keys)?).map(|()| view))
     }
 
-    /// Rejects a page of an export if a range deletion or a recovery may have removed versions that the page would
-    /// read. Other reads are not rejected, and see the data that remains.
+    /// Rejects an export's scan if a range deletion or a recovery may have removed versions that the scan should
+    /// return. Other reads are not rejected; they see the remaining data.
     fn check_export(
         &self,
         view: &RegionView<E::View>,
@@ -108,9 +111,9 @@ impl<E: Engine> Authorized<'_, E> {
         }
         let Some(scanned) = intersection(KeyRange::new(lower, upper), view.range()) else { return Ok(Ok(())) };
         let record = view.marks_record()?;
-        // Recoveries, and range deletions below cluster version 0.4, record no deletion timestamp. They only raise the
-        // range's history number (the timestamp of its last bulk change), so an export that began below that number
-        // fails. A standby is exempt, because its standby mark records exactly which versions are missing.
+        // `erased_after` misses recoveries, and range deletions below cluster version 0.4. Both only raise
+        // `span.history`, the timestamp of the range's last bulk change. So also reject the scan if that timestamp is
+        // after the start of the export. A standby skips this test, because it records exactly which versions it lacks.
         let is_standby = record.standby.state == StandbyState::Standby;
         let changed_at = record.spans(scanned).iter().map(|span| span.history).max();
         let changed_at = changed_at.filter(|at| !is_standby && *at > export_ts.0);
@@ -120,8 +123,8 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Checks a transactional read before the read is recorded. The region's state must allow reads, and the timestamp
-    /// must not be in the future. On a standby, the timestamp must not be above the resolved timestamp.
+    /// Checks that the region's state allows reads, and that the read's timestamp is not in the future. On a standby,
+    /// the timestamp must not be above the resolved timestamp. Call this before the read is recorded.
     pub(super) async fn admit_read(
         &self,
         context: &RequestContext,
@@ -137,7 +140,8 @@ impl<E: Engine> Executor<E> {
         }
     }
 
-    /// Records a read of the region's part of a range, and takes the leader's view. `check` validates the region.
+    /// Records a read of the part of the range that lies in the region, and takes a read view on the leader. `check`
+    /// tests that the request's keys belong to the region.
     pub(super) async fn view_of_range(
         &self,
         context: &RequestContext,
@@ -151,7 +155,7 @@ impl<E: Engine> Executor<E> {
             let blocked = self.commit_order.record_scan(context.region_id, KeyRange::new(&lower, &upper), read);
             self.wait_for_locks(self.checked(blocked)?).await.map_err(|_| write_is_pending())?;
             let view = self.unchecked_view(context, []).await?;
-            // Start again if the range has changed. After a merge, the read would not be recorded for the new keys.
+            // Retry if the region has split or merged. A merge adds keys for which the read was not recorded.
             if view.epoch().version == admitted.region.epoch().version {
                 return Ok(view);
             }
@@ -167,7 +171,7 @@ impl<E: Engine> Executor<E> {
         (lower, upper): (&Bytes, &Bytes),
     ) -> Result<RegionView<E::View>, Rejection> {
         let max_ts = match self.commit_order.wait_for_clock(max_ts).await {
-            // No transaction has begun after the newest allocated timestamp.
+            // `max_ts` is in the future. Lower it to the newest allocated timestamp; no transaction started later.
             Err(KeyError::NotGivenOut { newest, .. }) => newest,
             _ => max_ts,
         };
@@ -175,7 +179,7 @@ impl<E: Engine> Executor<E> {
         self.view_of_range(context, &ReadPoint::snapshot(max_ts), (lower, upper), check).await
     }
 
-    /// Takes the view of a raw read, on the leader or on a follower. `check` also validates the region.
+    /// Takes the view for a raw read, on the leader or a follower. The region must contain `keys` and pass `check`.
     pub(in crate::executor) async fn view_to_read_raw<'k, K: Iterator<Item = &'k [u8]>>(
         &self,
         context: &RequestContext,
@@ -196,7 +200,8 @@ impl<E: Engine> Executor<E> {
         Ok(view)
     }
 
-    /// Checks that `view` has the versions of `keys` at `version`. A restore acts as a safe point for its range.
+    /// Checks that `view` still has the data of `keys` as of `version`. The read fails if `version` is below the GC
+    /// safe point, or if the keys were restored from a backup after `version`.
     pub(in crate::executor) fn check_versions(
         &self,
         view: &RegionView<E::View>,
@@ -212,7 +217,8 @@ impl<E: Engine> Executor<E> {
     }
 
     /// Returns a timestamp above `version` if data at `version` was garbage-collected, or was never replicated to this
-    /// standby. The safe point is read after the view, because GC removes versions only after the safe point advances.
+    /// standby. GC advances the safe point before it removes versions, so a safe point that is read after `view` was
+    /// taken covers every version that GC has removed from `view`.
     pub(in crate::executor) fn oldest_readable(
         &self,
         view: &RegionView<E::View>,

@@ -1,9 +1,9 @@
-//! Write conflicts with a restore or a loss of data. Restored keys keep their commit timestamps, so their versions
-//! reveal no conflict.
+//! Detects write conflicts between a transaction and a restore from a backup, or a loss of data. Percolator's own
+//! conflict check misses a restore, because restored keys keep their old commit timestamps.
 //!
-//! Instead, a restore counts as a commit of its range at the range's *history number*, the timestamp of the last
-//! restore or range deletion there. A later range deletion can therefore cause a false conflict, which costs only a
-//! retry. A loss of data counts as a commit of all keys.
+//! So a restore is treated as a commit of every key in its range. The commit timestamp is `Span::history`, the time of
+//! the range's last restore or range deletion. A later range deletion can therefore cause a false conflict, which costs
+//! only a retry. A loss of data is treated as a commit of all keys.
 
 use bytes::Bytes;
 use nokv_engine::{Engine, KeyRange};
@@ -24,13 +24,13 @@ pub struct RestoredKeys {
 }
 
 impl RestoredKeys {
-    /// The conflicts after a loss of data: all keys, including keys that the transaction locked after the loss.
+    /// After a loss of data, every key conflicts, even a key that the transaction locked after the loss.
     pub(super) fn after_loss(start_ts: Timestamp, lost_at: Timestamp) -> Box<Self> {
         Box::new(Self { start_ts, spans: Vec::new(), lost_at: Some(lost_at) })
     }
 
-    /// The conflict on the first key that was restored after the transaction read it. `keys` pairs each key with the
-    /// timestamp of that read.
+    /// Returns a write conflict for the first key that was restored after the transaction read the key. `keys` pairs
+    /// each key with the timestamp at which it was read.
     pub(in crate::executor) fn conflict<'k>(
         &self,
         keys: impl Iterator<Item = (&'k Key, Timestamp)>,
@@ -63,13 +63,14 @@ impl<E: Engine> Executor<E> {
         leader_ts: Option<LeaderTs>,
         locks_for: Option<Timestamp>,
     ) -> std::result::Result<Option<Box<RestoredKeys>>, RegionError> {
-        // Only the oracle's timestamps can be compared with history numbers.
+        // Restores have timestamps from the oracle. A `start_ts` from another source cannot be compared with them.
         let Some(start_ts) = locks_for.filter(|it| self.commit_order.is_cluster_ts(*it)) else {
             return Ok(None);
         };
         let is_newer = match self.raftstore.restore_marks(view.region.region_id()) {
             Some(marks) => marks.history <= start_ts.0,
-            // This store has seen no restore, so any restore ended before this store became the leader.
+            // This store has seen no restore, so any restore ended before this store became the leader. A transaction
+            // that started after `leader_ts` is therefore newer than every restore.
             None => leader_ts.is_some_and(|it| it.timestamp <= start_ts),
         };
         if is_newer {

@@ -2,7 +2,7 @@
 //! memory, chooses a timestamp above `max_ts`, and keeps the in-memory locks until its batch is applied.
 //!
 //! A chosen timestamp is never ahead of the cluster's clock. So if another region falls back to two-phase commit, the
-//! timestamp that the client then allocates is above every chosen timestamp.
+//! commit timestamp that the client then allocates is above every timestamp that the stores have chosen.
 //!
 //! A *blind write* is a one-phase transaction that has read nothing. A newer commit of its keys is not a write
 //! conflict; the blind write commits above that commit instead.
@@ -16,32 +16,33 @@ use tokio::time::Instant;
 
 use super::{CommitOrder, ReadTag};
 
-/// The number of timestamps that are allocated together, so that each blind write in the queue of a key can take one.
+/// The number of timestamps that are allocated at once for blind writes (one-phase commits that have read nothing).
+/// Each blind write of a key needs its own timestamp, and one request to the oracle should serve all waiting writes.
 const BLIND_WRITE_TIMESTAMPS: u32 = 512;
 
-/// What a command needs from the oracle before it can be decided.
+/// What a command needs from the oracle before it can run.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::executor) enum OracleRequest {
     /// A timestamp that is allocated after this store became the leader, to bound the reads of earlier leaders.
     LeaderTs,
     /// As `LeaderTs`, and a confirmation that the cluster's clock has reached the given timestamp.
     Clock(Timestamp),
-    /// As `LeaderTs`, and new timestamps, so that the oracle passes the commit timestamp that a blind write needs.
+    /// As `LeaderTs`, and a batch of timestamps, to advance the oracle to the commit timestamp of a blind write.
     AboveRecords(Timestamp),
 }
 
 impl CommitOrder {
-    /// Takes the in-memory locks of `command` when it arrives, so that later reads of the newest version wait for it.
-    /// Then raises `max_ts` to a timestamp that was allocated after the earlier such reads of its keys, so that the
-    /// command commits after those reads. Returns `None` if the oracle fails to provide that timestamp.
+    /// Takes the in-memory locks of `command`, so that later reads at [`Timestamp::MAX`] wait for the prewrite. To
+    /// order the commit after earlier reads of its keys at `Timestamp::MAX`, raises `max_ts` to a timestamp that was
+    /// allocated after those reads. Returns `None` if the oracle fails to provide that timestamp.
     pub(in crate::executor) async fn announce(
         &self,
         region: RegionId,
         command: &Prewrite,
     ) -> Option<InMemoryLockGuard> {
         let announced = self.in_memory_locks.announce(command);
-        let turn = self.reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default()).turn;
-        self.in_memory_locks.raise(self.oracle.timestamp_after(turn).await?);
+        let round = self.reads.of(region, command.keys().map(Key::as_encoded), ReadTag::default()).round;
+        self.in_memory_locks.raise(self.oracle.timestamp_after(round).await?);
         Some(announced)
     }
 
@@ -52,7 +53,7 @@ impl CommitOrder {
         command: &Prewrite,
     ) -> Option<OracleRequest> {
         let lowest = self.max_ts().max(command.start_ts).max(command.for_update_ts).max(command.min_commit_ts);
-        // The clock of an oracle that does not respond is only an estimate, and the next oracle may be behind it.
+        // Do not trust the estimated clock while the oracle is unavailable: the next oracle may be behind the estimate.
         let is_known = self.leader_ts(leadership).is_some()
             && !self.oracle.is_unavailable()
             && (self.clock().has_reached(lowest) || failpoint::is_on(SERVE_FUTURE_READS));
@@ -60,11 +61,11 @@ impl CommitOrder {
     }
 
     /// Raises `min_commit_ts` of a blind write above the newest commit or rollback record of its keys, to avoid a write
-    /// conflict. Only this store's records matter, because the records of earlier leaders are below `max_ts`.
+    /// conflict. Only the records that this store wrote matter, because those of earlier leaders are below `max_ts`.
+    /// Changes nothing if the value is high enough already, or would exceed `max_commit_ts`.
     ///
-    /// If the oracle may not have reached the new value, changes nothing and returns the request to send first.
-    /// Otherwise a read of the newest version could see a commit that a transaction which starts later would miss.
-    /// Returns `None` if the value was raised, is high enough already, or would exceed `max_commit_ts`.
+    /// If the new value may be ahead of the oracle, changes nothing and returns the request to send first. Otherwise a
+    /// read at [`Timestamp::MAX`] could see the commit, and a transaction that starts later could miss it.
     pub(in crate::executor) fn raise_above_records(
         &self,
         command: &mut Prewrite,
@@ -81,8 +82,8 @@ impl CommitOrder {
         None
     }
 
-    /// Sends `request` to the oracle. `leadership` must have begun before this call, so that the response bounds the
-    /// reads of earlier leaders. Returns false if repeating the request would not help.
+    /// Sends `request` to the oracle. Returns false if repeating the request would not help. `leadership` must have
+    /// begun before this call, because the response is recorded as an upper bound on the reads of earlier leaders.
     pub(in crate::executor) async fn fetch<E: Engine>(
         &self,
         raftstore: &Raftstore<E>,
@@ -106,8 +107,9 @@ impl CommitOrder {
         }
     }
 
-    /// `command` may have prewritten keys without a conflict check, and a store may have chosen the timestamp of their
-    /// newest commit. Waits until the oracle has passed that timestamp, so that `command` cannot commit at it too.
+    /// Waits until the oracle is above the newest commit of the keys that `command` prewrote without a conflict check
+    /// ([`KeyGuard::OtherKey`]). If the store chose that commit's timestamp (one-phase or async commit), the oracle
+    /// could otherwise allocate the same timestamp for the commit of `command`.
     pub(super) async fn pass_unchecked_records(&self, command: &Prewrite) -> Result<(), RegionError> {
         let unchecked = command.mutations.iter().filter(|mutation| mutation.guard == KeyGuard::OtherKey);
         let newest = unchecked.map(|mutation| self.newest_records.newest(&mutation.key)).max();

@@ -1,7 +1,7 @@
 //! A store's estimate of the cluster's clock, and the waits for timestamps that the clock has not reached.
 //!
-//! A read in the future would push chosen commit timestamps into the future, where later transactions cannot see them.
-//! So a read that is slightly ahead waits for the clock, and a read that is further ahead is rejected.
+//! A read that is slightly ahead of the clock waits, and a read that is further ahead is rejected. Otherwise the read
+//! would raise `max_ts`, and one-phase and async commits would land in the future, invisible to later transactions.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -18,22 +18,22 @@ use tokio::time::{Instant, sleep};
 use super::oracle::BACKOFF;
 use super::{CommitOrder, OracleRequest, WRITE_AHEAD_MAX_MS};
 
-/// A read waits if it is at most this far ahead, which tolerates programs whose clock is slightly fast.
+/// A read that is at most this far ahead of the clock waits instead of failing, in case the client's clock is fast.
 const READ_AHEAD_MAX_MS: u64 = 100;
-/// While the oracle does not respond, a read is rejected only if it is this far ahead of the estimate.
+/// While the oracle does not respond, a read is rejected only if it is this far ahead of the estimated clock.
 const READ_AHEAD_WITHOUT_ORACLE_MS: u64 = 10_000;
-/// The oracle is retried for this long before such a read is rejected. Clients do not retry the rejection, and the
-/// clock may have jumped forward.
+/// How long an unavailable oracle is retried before a read is rejected for being ahead of the estimated clock. The read
+/// may be valid, if the oracle's clock has jumped forward, and clients do not retry the rejection.
 const RETRY_MAX: Duration = Duration::from_millis(800);
 /// While the oracle does not respond, a write is rejected only if it is this far ahead of this store's own clocks.
 const WRITE_AHEAD_WITHOUT_ORACLE_MS: u64 = 24 * 3_600_000;
 /// The longest that the response to a commit waits for the clock. Clients time out much earlier.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The oracle's clock may drift behind this machine's clock by one part in this number.
+/// The oracle's clock is assumed to run slower than this machine's clock by at most 1/2000.
 const DRIFT_DIVISOR: i64 = 2_000;
 /// While its timestamps are ahead of the wall clock, the oracle advances 1/8 more slowly than real time.
 const SLOWDOWN_DIVISOR: u32 = 8;
-/// For this long after a response, no other placement leader can take over, so the clock is certain to advance.
+/// For this long after the oracle responds, no other placement leader can take over, so its clock cannot go back.
 const CERTAIN_FOR: Duration = Duration::from_millis(50);
 /// The value of `ClusterClock::offset_us` while the oracle has not responded yet.
 const UNKNOWN: i64 = i64::MIN;
@@ -45,11 +45,11 @@ pub(in crate::executor) struct ClusterClock {
     began: Instant,
     /// The estimate minus the time since `began`, in microseconds.
     offset_us: AtomicI64,
-    /// A request has used the estimate since the last refresh.
+    /// True if a request has used the estimate since the last refresh.
     in_use: AtomicBool,
     /// The newest timestamp that the oracle has returned to this store, and the time of that response.
     newest: Mutex<(Timestamp, Instant)>,
-    /// The duration of the last write with a chosen commit timestamp, in microseconds.
+    /// How long the last one-phase or async prewrite took to be applied, in microseconds.
     write_us: AtomicU64,
 }
 
@@ -65,7 +65,7 @@ impl ClusterClock {
         }
     }
 
-    /// Records the response to a request that was sent at `sent_at`.
+    /// Updates the estimate with a timestamp that the oracle `allocated` for a request sent at `sent_at`.
     pub(super) fn observe(&self, allocated: Timestamp, sent_at: Instant) {
         let now = Instant::now();
         {
@@ -74,8 +74,8 @@ impl ClusterClock {
         }
         let allocated_us = physical_us(allocated);
         let offset_us = allocated_us - self.elapsed_us(now);
-        // If the estimate was already a millisecond ahead of the response when the request was sent, then another
-        // oracle has taken over or the clock was set back.
+        // The estimate normally only moves forward. Reset it if, at `sent_at`, it was already a millisecond ahead of
+        // the response: another oracle has taken over, or the oracle's clock was set back.
         if self.estimate_us(sent_at).is_some_and(|estimate_us| estimate_us >= allocated_us + 1_000) {
             self.offset_us.store(offset_us, Ordering::Relaxed);
         } else {
@@ -91,7 +91,7 @@ impl ClusterClock {
         self.estimate_us(Instant::now()).is_some_and(|us| physical_us(version) <= us)
     }
 
-    /// True if every timestamp that is allocated at `then` or later is guaranteed to be at least `ts`.
+    /// True if the oracle is certain to allocate no timestamp below `ts` from the instant `then` on.
     pub(in crate::executor) fn has_passed(&self, ts: Timestamp, then: Instant) -> bool {
         let (newest, at) = *self.newest.lock();
         let elapsed = then.saturating_duration_since(at);
@@ -127,14 +127,14 @@ fn physical_us(timestamp: Timestamp) -> i64 {
 }
 
 impl CommitOrder {
-    /// Waits if a read at `version` is slightly ahead of the clock, and rejects the read if it is further ahead. Call
-    /// this function before the read is recorded. While the oracle is unavailable, a read may be ten seconds ahead.
+    /// Waits if a read at `version` is slightly ahead of the clock, and rejects the read if it is further ahead. While
+    /// the oracle is unavailable, a read up to ten seconds ahead is accepted. Call this before the read is recorded.
     pub(in crate::executor) async fn wait_for_clock(&self, version: Timestamp) -> Reply<()> {
         let is_known = version == Timestamp::MAX || version <= self.max_ts() || failpoint::is_on(SERVE_FUTURE_READS);
         if is_known || self.clock().has_reached(version) {
             return Ok(());
         }
-        // The box keeps this rare path out of the future of every read.
+        // Boxed, so that this rare path does not enlarge the future of every read.
         Box::pin(self.await_clock(version)).await
     }
 
@@ -173,7 +173,7 @@ impl CommitOrder {
         if ts > newest.later(allowed_ms) { Err(KeyError::NotGivenOut { ts, newest }) } else { Ok(()) }
     }
 
-    /// Waits for the clock if `ts` is slightly ahead, but only while the oracle responds.
+    /// Waits until the clock reaches `ts`. Gives up if `ts` is far ahead, or if the oracle does not respond.
     pub(super) async fn try_to_reach(&self, ts: Timestamp) {
         while !self.clock().has_reached(ts)
             && let Some(newest) = self.allocate().await
@@ -183,14 +183,13 @@ impl CommitOrder {
         }
     }
 
-    /// Waits until a write is `applied`. The oracle requests that the write needs run concurrently with that wait.
+    /// Waits until a write is `applied`, and meanwhile sends the oracle request that the write needs, if any.
     ///
-    /// If the store has chosen the commit timestamp, the oracle must pass that timestamp before the client learns of
-    /// the commit. Otherwise the client's next transaction could miss the commit.
+    /// `chosen_ts` is the commit timestamp that the store has chosen, or zero. If it is set, also waits until the
+    /// oracle can allocate nothing below it. Otherwise the client's next transaction could miss the commit.
     ///
-    /// `unsynced` matters only for other writes. It is set if the store has no bound yet on the reads of earlier
-    /// leaders (TiKV's max timestamp sync). That bound is fetched now, because it also lets later commands skip
-    /// lookups.
+    /// `unsynced` is set if this store, as a new leader, has yet to sync its max timestamp with the oracle. A write
+    /// without `chosen_ts` then does that sync, because the result lets later commands skip lookups.
     pub(in crate::executor) async fn await_applied<E: Engine>(
         &self,
         (raftstore, unsynced): (&Raftstore<E>, Option<Leadership>),
@@ -212,11 +211,11 @@ impl CommitOrder {
         self.wait_until_passed(chosen_ts).await
     }
 
-    /// Waits until every timestamp that is allocated later is at least `ts`. The estimate is not sufficient, because an
-    /// unavailable oracle may return with an earlier clock.
+    /// Waits until the oracle is certain to allocate no more timestamps below `ts`. The estimated clock cannot prove
+    /// this, because an unavailable oracle may come back with a clock that is behind the estimate.
     ///
     /// # Errors
-    /// [`RegionError::StaleCommand`] after a timeout. A commit is not undone.
+    /// [`RegionError::StaleCommand`] after a timeout. A commit that is already applied stays committed.
     pub(in crate::executor) async fn wait_until_passed(&self, ts: Timestamp) -> Result<(), RegionError> {
         let began = Instant::now();
         while !ts.is_zero() && self.has_oracle() && !self.clock().has_passed(ts, Instant::now()) {

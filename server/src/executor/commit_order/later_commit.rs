@@ -1,4 +1,4 @@
-//! Commits of a `Mutate`, a transaction whose caller names the commit timestamp C before the prewrite. If a key was
+//! Commits of a `Mutate`, a transaction whose client picks the commit timestamp C before the prewrite. If a key was
 //! read at or above C, the transaction must commit later. NoKV's Rust client learns `min_commit_ts` from each prewrite,
 //! and chooses the later timestamp itself. For NoKV's Go client, the stores choose:
 //!
@@ -30,7 +30,7 @@ use crate::executor::{Authorized, ExecuteError, Executor, Rejection, TxnProgress
 
 /// The timeout of a request to the primary's store. It is longer than an election.
 const PRIMARY_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long a prewrite retries the oracle for a timestamp that it needs. It covers an election of placement.
+/// How long a prewrite retries an unavailable oracle. It is long enough for placement to elect a new leader.
 const ORACLE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why keys were not committed.
@@ -77,8 +77,8 @@ impl WriteCommand for CommitAtLeast {
 }
 
 impl<E: Engine> Executor<E> {
-    /// Declares that all stores commit secondaries at the primary's timestamp, even if the caller names an earlier one.
-    /// A static cluster needs this setting, because it has no cluster version from which to learn that.
+    /// Declares that all stores commit secondaries at the primary's timestamp, even if the client requests an earlier
+    /// timestamp. A static cluster needs this setting, because it has no cluster version that would guarantee this.
     #[doc(hidden)]
     #[must_use]
     pub fn with_later_commits(self, allows_later_commits: bool) -> Self {
@@ -86,13 +86,13 @@ impl<E: Engine> Executor<E> {
     }
 
     /// True if this store may choose the commit timestamp of the transaction `start_ts` of NoKV's Go client. If false,
-    /// the store and the caller share no clock, so the caller's timestamp is used as given.
+    /// the store and the client share no clock, so the client's commit timestamp is used as given.
     pub(crate) fn orders_commit(&self, start_ts: Timestamp) -> bool {
         self.client().is_some() && self.commit_order.is_cluster_ts(start_ts)
     }
 
-    /// True if a prewrite from NoKV's Go client must raise `min_commit_ts` of the primary lock of the transaction
-    /// `start_ts` above the reads of the prewritten keys.
+    /// True if a prewrite from NoKV's Go client must push the primary lock's `min_commit_ts` above the reads of the
+    /// prewritten keys.
     pub(crate) fn pushes_primary(&self, start_ts: Timestamp) -> bool {
         self.client().is_some() && (start_ts.is_counter() || self.commit_order.has_oracle())
     }
@@ -104,7 +104,7 @@ impl<E: Engine> Executor<E> {
         {
             return true;
         }
-        // A store of a new cluster, or one that has just joined, serves before it has learned the version.
+        // Ask the cluster: a store that has just joined, or whose cluster is new, may not know the version yet.
         let Some(client) = self.client() else { return false };
         matches!(Box::pin(timeout(PRIMARY_WAIT_MAX, client.require(Feature::LaterCommit))).await, Ok(Ok(())))
     }
@@ -130,16 +130,16 @@ impl<E: Engine> Authorized<'_, E> {
         keys: &[Key],
         start_ts: Timestamp,
     ) -> Result<Option<Timestamp>, Rejection> {
-        // The view confirms that no other leader has served reads between the prewrite and this lookup.
+        // Taking a read view confirms that this store leads, so `reads` and `earlier_leaders_ts` cover all reads.
         let (leadership, order) = (Leadership::of(&self.view_of_locks(context, keys).await?), &self.commit_order);
-        let Reads { at, counter, turn } =
+        let Reads { at, counter, round } =
             order.reads.of(leadership.region, keys.iter().map(Key::as_encoded), self.request.read_tag);
         if start_ts.is_counter() {
             return Ok(Some(counter.next()));
         }
         let ignored = failpoint::is_on(IGNORE_EARLIER_LEADERS).then_some(Timestamp::ZERO);
         let earlier = ignored.or_else(|| order.earlier_leaders_ts(leadership));
-        if let Some((earlier, newest_read)) = earlier.zip(order.oracle.turns.timestamp_after(turn)) {
+        if let Some((earlier, newest_read)) = earlier.zip(order.oracle.rounds.timestamp_after(round)) {
             return Ok(Some(at.max(earlier).max(newest_read).next()));
         }
         let began = Instant::now();
@@ -153,8 +153,8 @@ impl<E: Engine> Authorized<'_, E> {
         Ok(None)
     }
 
-    /// Raises `min_commit_ts` of the primary lock above all reads of `keys`, which the transaction has locked. Returns
-    /// false if that is necessary, but the primary is neither locked nor committed.
+    /// Raises the primary lock's `min_commit_ts` above all reads of `keys`, which the transaction has locked. Returns
+    /// false if the value must be raised, but the primary is neither locked nor committed.
     pub(crate) async fn push_above_reads(
         &self,
         context: &RequestContext,
@@ -173,7 +173,7 @@ impl<E: Engine> Authorized<'_, E> {
             failpoint::is_on(KEEP_BOUND_AT_SECONDARY)
                 || self.client_to_primary()?.push_primary(start_ts, primary, min_commit_ts).await.map_err(no_primary)?
         };
-        // The primary has no lock if it is already committed, as when a program repeats a successful call.
+        // The push also fails if the primary is already committed, as when a client repeats a successful call.
         Ok(is_pushed || self.commit_ts_at(start_ts, primary.clone()).await?.is_ok())
     }
 
@@ -189,7 +189,8 @@ impl<E: Engine> Authorized<'_, E> {
         }
     }
 
-    /// Like [`Authorized::commit`], for a caller that neither retries with a later timestamp nor rolls back.
+    /// Like [`Authorized::commit`], but also rolls back if the primary lock's `min_commit_ts` is above the commit
+    /// timestamp. This is for clients that would neither retry with a later timestamp nor roll back themselves.
     pub(crate) async fn commit_or_roll_back(
         &self,
         context: &RequestContext,
@@ -215,7 +216,7 @@ impl<E: Engine> Authorized<'_, E> {
             return Ok(Err(NotCommitted::Rejected(rejection)));
         }
         let mut command = CommitAtLeast { commit, resolves, raise_max: Timestamp::ZERO, is_decided: false };
-        // Each iteration except the last learns the primary's decision, or raises `raise_max`.
+        // The command is retried after asking the primary for its commit timestamp, or with a higher `raise_max`.
         loop {
             match self.run(context, &mut &command).await? {
                 Ok(Committing::Done(commit_ts)) => {
@@ -227,28 +228,28 @@ impl<E: Engine> Authorized<'_, E> {
                         Ok(commit_ts) => commit_ts,
                         Err(not_committed) => return Ok(Err(not_committed)),
                     };
-                    // The primary's timestamp needs a check too, because a store of release 0.3 accepts any timestamp.
+                    // Check the primary's timestamp too: a store of release 0.3 may have accepted one that is too low.
                     self.check_commit(context, &command.commit.keys, (start_ts, commit_ts)).await?;
                     (command.commit.commit_ts, command.is_decided) = (commit_ts, true);
                 }
                 Err(KeyError::CommitTsExpired { min_commit_ts, .. })
                     if min_commit_ts > command.raise_max && !command.is_decided =>
                 {
-                    // A store of release 0.3 would commit the secondaries at the caller's timestamp, and not at the
-                    // primary's later timestamp. So roll back if the cluster may have such a store.
+                    // The commit needs a later timestamp. Roll back instead if the cluster may have a store of release
+                    // 0.3, which would commit secondaries at the requested timestamp and not at the primary's.
                     if !self.all_stores_follow().await
                         && self.roll_back(context, &command.commit.keys, start_ts).await?
                     {
                         return Ok(Err(NotCommitted::Rejected(CommitRejection::NotUpgraded)));
                     }
-                    // Prefer a new timestamp. If placement is down, the lock's `min_commit_ts` is used instead.
+                    // Commit at a new timestamp. If the oracle is down, the lock's `min_commit_ts` is used instead.
                     let now = order.allocate().await.unwrap_or_default();
-                    // `min_commit_ts` can be in the future, because stores serve future reads while placement is down.
+                    // `min_commit_ts` can be in the future, because stores serve future reads while the oracle is down.
                     if !order.clock().has_reached(min_commit_ts) {
                         order.wait_until_passed(min_commit_ts).await.map_err(|_| ahead_of_clock())?;
                     }
                     command.commit.commit_ts = command.commit.commit_ts.max(now);
-                    // Readers keep pushing the lock, so the next attempt may raise the timestamp further.
+                    // Readers keep pushing `min_commit_ts`, so let the next attempt commit somewhat above its value.
                     command.raise_max = now.max(min_commit_ts).later(WRITE_AHEAD_MAX_MS);
                 }
                 Err(error) => return Ok(Err(NotCommitted::Key(error))),
@@ -277,12 +278,14 @@ impl<E: Engine> Authorized<'_, E> {
 }
 
 impl CommitOrder {
-    /// Waits until the oracle passes `commit_ts`, so that the caller's next transaction sees the commit. `was_raised`
-    /// means that `commit_ts` is above the timestamp that the caller named. Once the clock has reached such a
-    /// timestamp, it is at most 1 above an allocated timestamp, so one more allocation passes it.
+    /// Waits until the clock has reached `commit_ts`, so that the client's next transaction sees the commit.
+    ///
+    /// `was_raised` means that `commit_ts` is above the requested timestamp. A raised `commit_ts` can be 1 above the
+    /// oracle's last timestamp, so one more timestamp is allocated to advance the oracle to it. If `commit_ts` was not
+    /// raised, the wait is best effort.
     ///
     /// # Errors
-    /// The clock has not reached a raised timestamp in time. The commit is not undone.
+    /// The clock has not reached a raised `commit_ts` in time. The transaction stays committed.
     async fn wait_until_visible(&self, commit_ts: Timestamp, was_raised: bool) -> Result<(), RegionError> {
         self.try_to_reach(commit_ts).await;
         if was_raised {

@@ -1,7 +1,7 @@
-//! Makes the two-phase prewrites of one transaction in one region respond in the order of their decisions.
+//! Makes the two-phase prewrites of one transaction in one region respond in the order in which they held the latches.
 //!
-//! A client may allocate its commit timestamp after the response to any attempt. So a retry must not overtake the first
-//! attempt, which may still raise the lower bound for that timestamp (the *floor*; see `floors.rs`).
+//! Until it responds, the first attempt may still raise the lower bound for the commit timestamp (`lower_bounds.rs`).
+//! If a retry responded earlier, a correct client could allocate a commit timestamp below that bound and be rejected.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 /// The start timestamp of a transaction, and a region.
 type Queue = (Timestamp, RegionId);
 
-/// The prewrites that are decided and have not responded.
+/// The prewrites that have run under their latches and have not responded yet.
 #[derive(Debug, Default)]
 pub(super) struct PrewriteOrder {
     /// The queue and the sequence number of each prewrite.
@@ -21,7 +21,7 @@ pub(super) struct PrewriteOrder {
     vacated: Notify,
 }
 
-/// A prewrite's place in its queue. Later prewrites wait until the place is dropped.
+/// A prewrite's position among the prewrites of its transaction and region. Later ones wait until it is dropped.
 pub(super) struct Place<'a> {
     order: &'a PrewriteOrder,
     queue: Queue,
@@ -29,7 +29,7 @@ pub(super) struct Place<'a> {
 }
 
 impl PrewriteOrder {
-    /// Adds a prewrite whose latches are held.
+    /// Appends a prewrite to the queue of its transaction and region. The prewrite's latches must be held.
     pub(super) fn enter(&self, start_ts: Timestamp, region: RegionId) -> Place<'_> {
         let (queue, mut places) = ((start_ts, region), self.places.lock());
         let number = last_of(&places, queue).map_or(0, |last| last + 1);
@@ -39,7 +39,7 @@ impl PrewriteOrder {
 }
 
 impl Place<'_> {
-    /// Waits until the earlier prewrites have ended. No timeout is needed here, because each of their waits has one.
+    /// Waits until the earlier prewrites of the queue have finished. They have their own timeouts, so this needs none.
     pub(super) async fn until_first(&self) {
         loop {
             let vacated = self.order.vacated.notified();

@@ -1,8 +1,8 @@
 //! The timestamp cache: the latest read of each key on this store, in bounded memory. Single keys are recorded by hash,
 //! and ranges by region, so the cache may report a timestamp that is too high, but never one that is too low.
 //!
-//! A reader is recorded before it takes its view, and a writer looks up the cache after its lock is visible. So the
-//! writer sees the read, or the reader sees the lock. A read of the newest version is recorded with its [`Turn`].
+//! A read is recorded before it takes its read view, and a writer checks the cache after its lock is visible. So either
+//! the writer sees the read, or the read sees the lock. A read at [`Timestamp::MAX`] is recorded with its [`Round`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +14,10 @@ use nokv_percolator::{Key, Timestamp};
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
 
-use super::turns::Turn;
+use super::rounds::Round;
 use crate::executor::commit_failpoints::{IGNORE_KEY_READS, IGNORE_RANGE_READS};
 
-/// The number of ranges that are recorded for a region. An older range is recorded as a read of the whole region.
+/// The number of range reads that are kept per region. An evicted range counts as a read of the whole region.
 const RANGES_MAX: usize = 16;
 /// Two [`ReadTag`]s belong to the same client if they differ by less than this number.
 const TAGS_OF_A_CLIENT: u64 = 1 << 32;
@@ -25,28 +25,28 @@ const TAGS_OF_A_CLIENT: u64 = 1 << 32;
 /// The latest reads of some keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reads {
-    /// The latest read with a timestamp.
+    /// The highest read timestamp, other than [`Timestamp::MAX`].
     pub(super) at: Timestamp,
-    /// The latest read with a program's own counter as its timestamp.
+    /// The highest read timestamp that was client-generated (not from the oracle).
     pub(super) counter: Timestamp,
-    /// When the latest read of the newest version ran. Such a read has no timestamp, so its [`Turn`] is kept instead.
-    pub(super) turn: Turn,
+    /// When the latest read at [`Timestamp::MAX`] ran, as an interval between two requests to the oracle.
+    pub(super) round: Round,
 }
 
 impl Reads {
     pub(super) fn at(at: Timestamp) -> Self {
-        Self { at, counter: if at.is_counter() { at } else { Timestamp::ZERO }, turn: Turn::NONE }
+        Self { at, counter: if at.is_counter() { at } else { Timestamp::ZERO }, round: Round::NONE }
     }
 
     fn add(&mut self, other: Reads) {
         (self.at, self.counter) = (self.at.max(other.at), self.counter.max(other.counter));
-        self.turn = self.turn.max(other.turn);
+        self.round = self.round.max(other.round);
     }
 }
 
-/// A client numbers its reads that have no timestamp with tags; 0 = no tag. A prewrite with tag N declares that the
-/// reads up to N ended before its commit timestamp was allocated. The commit is already ordered after those reads, so
-/// its timestamp need not be raised.
+/// The sequence number that a client gives to each of its reads at [`Timestamp::MAX`]; 0 = no tag. A prewrite with tag
+/// N declares that the client's reads up to N ended before it allocated the commit timestamp. The commit is already
+/// ordered after those reads, so they do not force a later commit timestamp.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTag(pub(crate) u64);
 
@@ -56,13 +56,13 @@ impl ReadTag {
     }
 }
 
-/// The reads of the keys with one hash.
+/// The reads of all keys that hash to one slot.
 #[derive(Debug, Default)]
 struct Slot {
     reads: Reads,
-    /// The last read of the newest version. It is kept out of `reads`, so that a prewrite from the same client can
+    /// The last read at [`Timestamp::MAX`]. It is kept out of `reads`, so that a prewrite from the same client can
     /// ignore that read; see [`ReadTag`].
-    last: (ReadTag, Turn),
+    last: (ReadTag, Round),
 }
 
 #[derive(Debug, Default)]
@@ -70,9 +70,9 @@ struct OfRegion {
     whole: Reads,
     /// Recent range reads as (encoded start, encoded end, reads), oldest first. Older ranges are merged into `whole`.
     ranges: VecDeque<(Bytes, Bytes, Reads)>,
-    /// The timestamp up to which a change feed, a backup or a standby may have copied the region.
+    /// The timestamp up to which a change feed, a backup or a standby may have read the region.
     copied: Timestamp,
-    /// The results of `hold_copies` for the prewrites that are decided and not applied yet.
+    /// The timestamps that `hold_copies` has returned to prewrites whose locks are not applied yet.
     unapplied: Vec<Weak<Timestamp>>,
 }
 
@@ -81,7 +81,7 @@ struct OfRegion {
 pub(super) struct ReadTimestamps {
     slots: Box<[Mutex<Slot>]>,
     regions: Mutex<BTreeMap<RegionId, OfRegion>>,
-    /// The timestamp of the latest read of all regions.
+    /// The timestamp of the latest read that covered the whole store.
     whole_store: AtomicU64,
 }
 
@@ -100,14 +100,14 @@ impl ReadTimestamps {
         if failpoint::is_on(IGNORE_KEY_READS) {
             return;
         }
-        let Slot { reads, last: (last_tag, last_turn) } = &mut *self.slot(key).lock();
-        if read.turn == Turn::NONE {
+        let Slot { reads, last: (last_tag, last_round) } = &mut *self.slot(key).lock();
+        if read.round == Round::NONE {
             reads.add(read);
         } else if tag.includes(*last_tag) || last_tag.includes(tag) {
-            (last_tag.0, *last_turn) = (last_tag.0.max(tag.0), read.turn.max(*last_turn));
+            (last_tag.0, *last_round) = (last_tag.0.max(tag.0), read.round.max(*last_round));
         } else {
-            reads.turn = reads.turn.max(*last_turn);
-            (*last_tag, *last_turn) = (tag, read.turn);
+            reads.round = reads.round.max(*last_round);
+            (*last_tag, *last_round) = (tag, read.round);
         }
     }
 
@@ -134,20 +134,20 @@ impl ReadTimestamps {
         let OfRegion { whole, copied, unapplied, .. } = regions.entry(region).or_default();
         whole.add(Reads::at(at));
         *copied = at.max(*copied);
-        unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, floor| lowest.min(*floor))
+        unapplied.iter().filter_map(Weak::upgrade).fold(at, |lowest, bound| lowest.min(*bound))
     }
 
     /// Returns the timestamp to store in new locks: the region's `copied`, or `at_least` if that is higher. Until the
-    /// returned value is dropped, `record_copy` returns no higher timestamp, because a view may still lack the locks.
+    /// `Arc` is dropped, `record_copy` returns no higher timestamp, because a read view may not show the locks yet.
     pub(super) fn hold_copies(&self, region: RegionId, at_least: Timestamp) -> Arc<Timestamp> {
         let mut regions = self.regions.lock();
         let OfRegion { copied, unapplied, .. } = regions.entry(region).or_default();
         if unapplied.len() == unapplied.capacity() {
-            unapplied.retain(|floor| floor.strong_count() > 0);
+            unapplied.retain(|bound| bound.strong_count() > 0);
         }
-        let floor = Arc::new(at_least.max(*copied));
-        unapplied.push(Arc::downgrade(&floor));
-        floor
+        let bound = Arc::new(at_least.max(*copied));
+        unapplied.push(Arc::downgrade(&bound));
+        bound
     }
 
     pub(super) fn copied(&self, region: RegionId) -> Timestamp {
@@ -158,10 +158,10 @@ impl ReadTimestamps {
     pub(super) fn of<'k>(&self, region: RegionId, keys: impl Iterator<Item = &'k [u8]>, own: ReadTag) -> Reads {
         let mut found = Reads::at(Timestamp(self.whole_store.load(Ordering::SeqCst)));
         for key in keys {
-            let Slot { reads, last: (tag, turn) } = *self.slot(key).lock();
+            let Slot { reads, last: (tag, round) } = *self.slot(key).lock();
             found.add(reads);
             if !own.includes(tag) {
-                found.turn = found.turn.max(turn);
+                found.round = found.round.max(round);
             }
             if let Some(OfRegion { whole, ranges, .. }) = self.regions.lock().get(&region) {
                 found.add(*whole);
@@ -198,13 +198,13 @@ mod tests {
     const REGION: RegionId = RegionId(1);
 
     #[test]
-    fn a_copy_stops_at_the_floor_of_an_unapplied_lock() {
+    fn a_copy_stops_at_the_bound_of_an_unapplied_lock() {
         let table = ReadTimestamps::new(1);
         assert_eq!(table.record_copy(REGION, Timestamp(20)), Timestamp(20));
-        let floors = [10, 25].map(|start_ts| table.hold_copies(REGION, Timestamp(start_ts)));
-        assert_eq!(floors.each_ref().map(|floor| floor.0), [20, 25]);
+        let lower_bounds = [10, 25].map(|start_ts| table.hold_copies(REGION, Timestamp(start_ts)));
+        assert_eq!(lower_bounds.each_ref().map(|bound| bound.0), [20, 25]);
         assert_eq!(table.record_copy(REGION, Timestamp(30)), Timestamp(20));
-        drop(floors);
+        drop(lower_bounds);
         assert_eq!(table.record_copy(REGION, Timestamp(30)), Timestamp(30));
     }
 
@@ -219,7 +219,7 @@ mod tests {
             for _ in 0..if has_room { RANGES_MAX } else { 100 } {
                 let (number, from, count) =
                     (random.random_range(1..999), random.random_range(0..8u8), random.random_range(0..4u8));
-                let newest = Reads { turn: Turn(number), ..Reads::default() };
+                let newest = Reads { round: Round(number), ..Reads::default() };
                 let read = if random.random() { Reads::at(Timestamp(number)) } else { newest };
                 let reader = if count == 0 && read == newest { tag(&mut random) } else { ReadTag(0) };
                 match count {
@@ -231,7 +231,10 @@ mod tests {
                 let counted = all.iter().filter(|(keys, _, reader)| keys.contains(&key) && !own.includes(*reader));
                 counted.for_each(|(_, read, _)| expected.add(*read));
                 let found = table.of(REGION, [&[key][..]].into_iter(), own);
-                assert!(found.at >= expected.at && found.turn >= expected.turn, "seed {seed}: {found:?} {expected:?}");
+                assert!(
+                    found.at >= expected.at && found.round >= expected.round,
+                    "seed {seed}: {found:?} {expected:?}"
+                );
                 assert!(!has_room || found.at == expected.at, "seed {seed}: {found:?} {expected:?}");
             }
         }

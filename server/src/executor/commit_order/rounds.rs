@@ -1,6 +1,6 @@
-//! Gives a timestamp to reads of the newest version, without a request to the oracle for each read. A *turn* is the
-//! interval between two of a store's requests to the oracle. The request that ends a turn returns a timestamp that was
-//! allocated after every read of that turn began.
+//! Assigns read timestamps to reads at [`Timestamp::MAX`], without a request to the oracle for each read. A *round* is
+//! the interval between two of a store's requests to the oracle. The request that ends a round returns a timestamp
+//! allocated after every read of that round began, so those reads all count as reads at that timestamp.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,66 +8,66 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nokv_percolator::Timestamp;
 use parking_lot::Mutex;
 
-/// The number of ended turns that are kept. An older turn gets the timestamp of the oldest kept turn.
+/// The number of rounds whose timestamps are kept. An older round gets the oldest kept timestamp, which is later.
 const ENDED_MAX: usize = 4_096;
 
-/// The sequence number of a turn, which is the interval between two of this store's requests to the oracle.
+/// The sequence number of a round, which is the interval between two of this store's requests to the oracle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn(pub(super) u64);
+pub(super) struct Round(pub(super) u64);
 
-impl Turn {
-    /// Precedes the first turn.
-    pub(super) const NONE: Turn = Turn(0);
+impl Round {
+    /// Stands for "no read at [`Timestamp::MAX`]". It compares below every real round.
+    pub(super) const NONE: Round = Round(0);
 }
 
-/// The turns of one store.
+/// Numbers the intervals between one store's requests to the oracle, and keeps the timestamp that ended each interval.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
-    /// The current turn is `last_ended + 1`.
+pub(super) struct Rounds {
+    /// The current round is `last_ended + 1`.
     last_ended: AtomicU64,
     last_used: AtomicU64,
-    /// Ascending by turn.
-    timestamps: Mutex<VecDeque<(Turn, Timestamp)>>,
+    /// Each ended round with the timestamp that the oracle returned for it, in ascending order of rounds.
+    timestamps: Mutex<VecDeque<(Round, Timestamp)>>,
 }
 
-impl Turns {
-    /// Returns the current turn, and notes that a read has used it. Call this function after the read has arrived.
-    pub(super) fn current(&self) -> Turn {
-        let turn = self.last_ended.load(Ordering::SeqCst) + 1;
-        if self.last_used.load(Ordering::Relaxed) < turn {
-            self.last_used.fetch_max(turn, Ordering::Relaxed);
+impl Rounds {
+    /// Returns the current round, and marks it as used by a read. Call this after the read request has arrived.
+    pub(super) fn current(&self) -> Round {
+        let round = self.last_ended.load(Ordering::SeqCst) + 1;
+        if self.last_used.load(Ordering::Relaxed) < round {
+            self.last_used.fetch_max(round, Ordering::Relaxed);
         }
-        Turn(turn)
+        Round(round)
     }
 
-    /// The last turn with a read.
-    pub(super) fn last_used(&self) -> Turn {
-        Turn(self.last_used.load(Ordering::Relaxed))
+    /// The last round in which a read at [`Timestamp::MAX`] ran.
+    pub(super) fn last_used(&self) -> Round {
+        Round(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Ends the current turn and returns it. Call this function before a request to the oracle is sent.
-    pub(super) fn end(&self) -> Turn {
-        Turn(self.last_ended.fetch_add(1, Ordering::SeqCst) + 1)
+    /// Ends the current round and returns it. Call this function before a request to the oracle is sent.
+    pub(super) fn end(&self) -> Round {
+        Round(self.last_ended.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    /// Records the oracle's response to the request that ended `turn`.
-    pub(super) fn record(&self, turn: Turn, timestamp: Timestamp) {
+    /// Records the oracle's response to the request that ended `round`.
+    pub(super) fn record(&self, round: Round, timestamp: Timestamp) {
         let mut timestamps = self.timestamps.lock();
-        if timestamps.back().is_none_or(|(last, _)| *last < turn) {
+        if timestamps.back().is_none_or(|(last, _)| *last < round) {
             if timestamps.len() == ENDED_MAX {
                 timestamps.pop_front();
             }
-            timestamps.push_back((turn, timestamp));
+            timestamps.push_back((round, timestamp));
         }
     }
 
-    /// A timestamp that was allocated after `turn`, if there is one yet.
-    pub(super) fn timestamp_after(&self, turn: Turn) -> Option<Timestamp> {
-        if turn == Turn::NONE {
+    /// A timestamp that was allocated after `round` ended; `None` if the oracle has not returned one yet.
+    pub(super) fn timestamp_after(&self, round: Round) -> Option<Timestamp> {
+        if round == Round::NONE {
             return Some(Timestamp::ZERO);
         }
         let timestamps = self.timestamps.lock();
-        timestamps.get(timestamps.partition_point(|(ended, _)| *ended < turn)).map(|(_, timestamp)| *timestamp)
+        timestamps.get(timestamps.partition_point(|(ended, _)| *ended < round)).map(|(_, timestamp)| *timestamp)
     }
 }
 
@@ -77,14 +77,14 @@ mod tests {
 
     #[test]
     fn only_a_request_that_began_after_a_read_gives_it_a_timestamp() {
-        let turns = Turns::default();
-        let (before, read, _lost, after) = (turns.end(), turns.current(), turns.end(), turns.end());
-        turns.record(before, Timestamp(10));
-        assert_eq!(turns.timestamp_after(read), None);
-        turns.record(after, Timestamp(20));
-        turns.record(turns.end(), Timestamp(30));
-        assert_eq!((turns.last_used(), turns.timestamp_after(read)), (read, Some(Timestamp(20))));
-        (0..ENDED_MAX).for_each(|_| turns.record(turns.end(), Timestamp(40)));
-        assert_eq!(turns.timestamp_after(read), Some(Timestamp(40)));
+        let rounds = Rounds::default();
+        let (before, read, _lost, after) = (rounds.end(), rounds.current(), rounds.end(), rounds.end());
+        rounds.record(before, Timestamp(10));
+        assert_eq!(rounds.timestamp_after(read), None);
+        rounds.record(after, Timestamp(20));
+        rounds.record(rounds.end(), Timestamp(30));
+        assert_eq!((rounds.last_used(), rounds.timestamp_after(read)), (read, Some(Timestamp(20))));
+        (0..ENDED_MAX).for_each(|_| rounds.record(rounds.end(), Timestamp(40)));
+        assert_eq!(rounds.timestamp_after(read), Some(Timestamp(40)));
     }
 }

@@ -26,7 +26,7 @@ use nokv_raftstore::{RegionError, RegionExt as _, RegionView, RequestContext};
 
 use self::source::{Stop, ViewSource, Work};
 use super::{ExecuteError, Executor, RegionScan};
-use crate::read_pool::{Admission, Turn};
+use crate::read_pool::{ReadStage, Turn};
 use crate::response_memory::{Growing, TooLarge};
 
 /// A request up to this size is first tried on its own task: a lookup by primary key must not wait behind a table scan.
@@ -98,7 +98,7 @@ impl<E: Engine> Executor<E> {
         }
         let job = Arc::new(Job { view, request });
         let mut outcome = job.run_if_short();
-        let mut admission = Admission::New;
+        let mut stage = ReadStage::New;
         let error = loop {
             match outcome {
                 Err(Failure::OutOfMemory | Failure::Source(Stop::Interrupted)) => {}
@@ -110,8 +110,8 @@ impl<E: Engine> Executor<E> {
             answer.room().await?;
             let (job, mut lent) = (job.clone(), answer.for_other_thread());
             let run = move |turn: &Turn<'_>| (job.run_in_pool(&mut lent, turn), lent);
-            let (ran, returned) = self.read_pool.run_unbroken(admission, run).await?;
-            (answer, admission) = (returned, Admission::Continued);
+            let (ran, returned) = self.read_pool.run_unbroken(stage, run).await?;
+            (answer, stage) = (returned, ReadStage::Continued);
             match ran {
                 Ok(ran) => outcome = ran,
                 Err(TooLarge(bytes_max)) => break CoprocessError::TooLarge { bytes_max },

@@ -1,5 +1,5 @@
-//! Commit floors of prewrites that are sent twice. They never refuse a timestamp that was allocated after a response.
-//! A test pauses the first attempt by not polling it.
+//! The lower bound of a commit timestamp when a prewrite is sent twice. The bound never rejects a timestamp that was
+//! allocated after a response. A test pauses the first attempt by not polling it.
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join};
@@ -101,7 +101,7 @@ impl Txn {
 }
 
 #[tokio::test]
-async fn a_first_attempt_sets_no_floor_after_the_response_to_the_second() {
+async fn a_first_attempt_sets_no_bound_after_the_response_to_the_second() {
     let txn = Txn::begin().await;
     let first = txn.paused_prewrite().await;
     let (commit_ts, ()) = join(txn.prewrite(1).then(|()| txn.commit_ts_before_a_copy()), first).await;
@@ -119,10 +119,10 @@ async fn commit_under_another_leadership() -> (Option<CommitRejection>, u64) {
     txn.guard(3, commit_ts).await
 }
 
-/// A paused leader may finish a prewrite whose retry the next leader has already served. A floor set then could exceed
-/// the commit timestamp.
+/// A paused leader may finish a prewrite whose retry the next leader has already served. A lower bound set then could
+/// exceed the commit timestamp.
 #[tokio::test]
-async fn a_first_attempt_sets_no_floor_after_its_leadership() {
+async fn a_first_attempt_sets_no_bound_after_its_leadership() {
     assert_eq!(commit_under_another_leadership().await, (None, 0));
     failpoint::set(Some(SET_FLOOR_AS_FORMER_LEADER));
     let planted = commit_under_another_leadership().await;
@@ -131,7 +131,7 @@ async fn a_first_attempt_sets_no_floor_after_its_leadership() {
 }
 
 #[tokio::test]
-async fn the_floor_outlasts_a_cancellation_and_a_split() {
+async fn the_bound_outlasts_a_cancellation_and_a_split() {
     let txn = Txn::begin().await;
     let commit_ts = txn.now().await;
     assert_eq!(get(&txn.rig.executor, "k", txn.now().await.0).await, Ok(None));
@@ -154,7 +154,7 @@ async fn with_a_standby_an_early_timestamp_is_refused_although_the_region_splits
 }
 
 #[tokio::test]
-async fn the_floor_rises_until_the_first_response() {
+async fn the_bound_rises_until_the_first_response() {
     let txn = Txn::begin().await;
     let first = txn.paused_prewrite().await;
     let commit_ts = txn.commit_ts_before_a_copy().await;
@@ -171,7 +171,7 @@ async fn a_counter_invalidates_copies_although_its_prewrite_was_cancelled() {
 }
 
 #[tokio::test]
-async fn a_repeated_prewrite_raises_the_floor_of_a_counter() {
+async fn a_repeated_prewrite_raises_the_bound_of_a_counter() {
     let txn = Txn { start_ts: Timestamp(10), ..Txn::begin().await };
     drop(txn.paused_prewrite().await);
     txn.copy().await;

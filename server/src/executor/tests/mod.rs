@@ -3,7 +3,6 @@
 
 mod activity;
 mod bounds;
-mod commit_floors;
 mod commit_order;
 mod counted;
 mod delete_range;
@@ -19,6 +18,7 @@ mod known_records;
 mod latches;
 mod lock_waits;
 pub(crate) mod long_reads;
+mod lower_bounds;
 mod marks;
 mod memory_pressure;
 mod order;

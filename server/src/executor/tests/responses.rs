@@ -11,8 +11,7 @@
 //! - Below the safe point, a transaction may still finish or take pessimistic locks. Its prewrite is rejected.
 //! - UnsafeDestroyRange has no region, and TiKV's Coprocessor is not served.
 //! - A commit and ReadIndex take a view first, so an old disk is reported before a routing error.
-//! - A region that is not open does not check a write's timestamp against the clock, because a standby's clock lags. A
-//!   draining region therefore accepts a commit in the future, which is a known fault.
+//! - A standby does not check a write's timestamp against its clock, because that clock lags.
 
 use std::fmt::{Debug, Write as _};
 use std::sync::atomic::AtomicU64;

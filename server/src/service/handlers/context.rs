@@ -1,5 +1,5 @@
-//! Decodes the context of a request, and validates keys. A missing or impossible field is the client's mistake, and
-//! gets `InvalidArgument` with a message that names the field.
+//! Decodes the context of a request, and validates keys. A missing or invalid field gets `InvalidArgument`, with a
+//! message that names the field.
 
 use bytes::Bytes;
 use nokv_client::MUTATE_SOURCE;
@@ -26,15 +26,15 @@ pub(crate) fn request_context(context: Option<&kvrpcpb::Context>) -> Result<Requ
         epoch: context.region_epoch,
         peer: context.peer,
         term: context.term,
-        // A stale read above the resolved timestamp falls back to a replica read, so it sets this flag too.
+        // Also set for a stale read, which falls back to a replica read if it is above the resolved timestamp.
         replica_read: context.replica_read || context.stale_read,
         stale_read: context.stale_read,
         allowed_on_full: context.disk_full_opt() != kvrpcpb::DiskFullOpt::NotAllowedOnFull,
     })
 }
 
-/// Decodes the properties of a request other than its routing. NoKV's Rust client of release 0.4 reuses two kvproto
-/// fields: `request_source` marks a `Mutate`, and `task_id` carries the [`ReadTag`].
+/// Decodes the fields of the context that are not about routing. Since release 0.4, NoKV's Rust client reuses two
+/// kvproto fields: `request_source` identifies `Client::mutate`, and `task_id` carries the [`ReadTag`].
 pub(crate) fn request_info(client: ClientKind, context: Option<&kvrpcpb::Context>) -> RequestInfo {
     let Some(context) = context else { return RequestInfo { client, ..RequestInfo::default() } };
     RequestInfo {
@@ -83,7 +83,7 @@ pub(crate) fn check_write_key(key: &[u8], what: &str) -> Result<(), Status> {
     check_key_size(key, what)
 }
 
-/// Rejects a key that is too long. A raw key may be empty, because TiKV's Java client writes that key at every start.
+/// Rejects a key that is too long. Allows an empty key, because TiKV's Java client writes an empty raw key at startup.
 pub(crate) fn check_key_size(key: &[u8], what: &str) -> Result<(), Status> {
     if key.len() > Key::USER_KEY_BYTES_MAX {
         let text = format!("{what} is too long: {} bytes, the limit is {}", key.len(), Key::USER_KEY_BYTES_MAX);

@@ -38,8 +38,8 @@ fn check_client(client: ClientKind, request: &PrewriteRequest) -> Result<Option<
         let text = format!("mutations[{at}].key begins with the bytes ff 4e 4b, which are reserved; use another key");
         return Err(Status::invalid_argument(text));
     }
-    // `CheckNotExists` writes no lock, but client-rust expects one. Lock resolution would find that lock missing, and
-    // roll back an async commit that was already acknowledged.
+    // `CheckNotExists` writes no lock, but client-rust expects the key to be locked like the other keys of an async
+    // commit. Lock resolution would find no lock there, and roll back a transaction that was already acknowledged.
     let is_check = |mutation: &kvrpcpb::Mutation| mutation.op() == Op::CheckNotExists;
     let is_async = request.use_async_commit && !request.try_one_pc;
     let text = "tikv-client cannot use async commit in a transaction that inserts a key and deletes it again; use put \
@@ -91,9 +91,12 @@ fn encode(mut reply: PrewriteReply, lowest_commit_ts: Option<Timestamp>, is_one_
     // Put failed assertions last, because clients report only the first error. If there is also a write conflict, the
     // assertion may have failed only because of that conflict.
     reply.errors.sort_by_key(|error| matches!(error, KeyError::AssertionFailed { .. }));
-    // A retry may find its transaction committed. Unless the request is one-phase, that commit timestamp goes into
-    // `min_commit_ts`, because client-go exits on an unexpected `one_pc_commit_ts`. Only a two-phase `Mutate` of NoKV's
-    // Rust client gets that field too, with the lowest timestamp at which it may commit.
+    // `reply.commit_ts` is set after a one-phase commit, and when a retry finds its transaction committed. If the
+    // request is not one-phase, return that timestamp in `min_commit_ts`, because client-go exits on an unexpected
+    // `one_pc_commit_ts`.
+    //
+    // `lowest_commit_ts` is set only for a two-phase `Client::mutate` of NoKV's Rust client, which reads the lowest
+    // timestamp at which it may commit from `one_pc_commit_ts`.
     let (min_commit_ts, one_pc_commit_ts) = if is_one_phase {
         (reply.min_commit_ts, reply.commit_ts)
     } else {
@@ -158,7 +161,8 @@ fn mutation(at: usize, mutation: kvrpcpb::Mutation, guard: KeyGuard) -> Result<M
     let op = match Op::try_from(mutation.op) {
         Ok(Op::Put) => MutationOp::Put(mutation.value),
         Ok(Op::Del) => MutationOp::Delete,
-        // The lock keeps the mode of the pessimistic lock. If that lock was lost, the new lock is exclusive.
+        // Both ops decode alike, because the prewrite takes the mode (shared or exclusive) from the key's pessimistic
+        // lock. If the pessimistic lock was lost, the new lock is exclusive.
         Ok(Op::Lock | Op::SharedLock) => MutationOp::Lock,
         Ok(Op::Insert) => MutationOp::Insert(mutation.value),
         Ok(Op::CheckNotExists) => MutationOp::CheckNotExists,

@@ -24,7 +24,8 @@ pub(crate) enum KeySpace {
 /// The gRPC status for a rejection that the client must not handle as a region error.
 pub(crate) fn to_wire(rejection: Rejection, keys: KeySpace) -> Result<Box<errorpb::Error>, Status> {
     let error = match rejection {
-        // A client would retry after a region error, and would take a key error for a rollback.
+        // The transaction is committed, but the standby has not confirmed it. Return a gRPC status, because a client
+        // would retry after a region error, and would take a key error for a rollback.
         Rejection::Unconfirmed(unconfirmed) => return Err(Status::unknown(unconfirmed.to_string())),
         Rejection::AsyncCommitUnavailable { .. } => return Err(Status::invalid_argument(Rejection::NO_ASYNC_COMMIT)),
         Rejection::EndedHistory => {
@@ -55,7 +56,7 @@ fn undetermined_alone(mut error: errorpb::Error) -> errorpb::Error {
     error
 }
 
-/// Reports the key in the form that the request used. The region's bounds stay encoded.
+/// Decodes the key in a `key_not_in_region` error back to the request's user key. The region's bounds stay encoded.
 fn as_asked(mut error: RegionError, keys: KeySpace) -> RegionError {
     if keys == KeySpace::Transactional
         && let RegionError::KeyNotInRegion { key, .. } = &mut error

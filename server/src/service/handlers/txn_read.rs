@@ -31,7 +31,7 @@ pub(crate) async fn get<E: Engine>(executor: Authorized<'_, E>, request: GetRequ
     })
 }
 
-/// Consumes the request, so that the handler's future does not have to hold it.
+/// Decodes a Get. Takes the request by value, so that the handler's future does not have to store it.
 fn get_command(request: GetRequest) -> Result<(RequestContext, Get), Status> {
     let context = request_context(request.context.as_ref())?;
     let read = read_point(request.context.as_ref(), request.version, request.need_commit_ts)?;
@@ -86,7 +86,7 @@ pub(crate) async fn scan<E: Engine>(executor: Authorized<'_, E>, request: ScanRe
         reverse: request.reverse,
     };
     if request.nokv_changed_since != 0 {
-        // The box keeps this path out of the future of every scan.
+        // Boxed, so that this path does not enlarge the future of every scan.
         let result = Box::pin(executor.changed_keys(&context, scan, Timestamp(request.nokv_changed_since))).await;
         return answer(result, KeySpace::Transactional, |reply| match reply {
             Ok((keys, nokv_has_deletions)) => {
@@ -113,8 +113,9 @@ fn failed_scan(error: KeyError) -> ScanResponse {
     ScanResponse { error, pairs, ..Default::default() }
 }
 
-/// Replaces the unexpired entries in `pairs` with their totals, which is all that the sweep for expired entries needs
-/// of them. The last pair always stays, because the client starts its next page after that key.
+/// Removes the entries whose TTL has not expired from `pairs`, and returns statistics about them. The job that deletes
+/// expired entries needs only those statistics. The last pair is always kept, because the client starts its next page
+/// after that key.
 fn omit_unexpired(pairs: &mut Vec<Pair>, now: Timestamp) -> OmittedEntries {
     let (last, mut tally) = (pairs.pop(), Tally::default());
     pairs.retain(|pair| {
@@ -157,7 +158,7 @@ pub(crate) fn check_reverse_start<E: Engine>(
     let Some(status) = executor.raftstore().region(context.region_id).filter(|_| start_key.is_empty()) else {
         return Ok(());
     };
-    // A client with an old epoch must get the region error first.
+    // If the client's epoch is stale, skip this check, so that the client gets `epoch_not_match` from the executor.
     let is_known =
         context.epoch.is_none_or(|epoch| epoch.version == status.state.region.region_epoch.unwrap_or_default().version);
     if status.state.region.end_key.is_empty() || !is_known {

@@ -23,7 +23,7 @@ use super::answer::answer;
 use super::context::{check_write_key, request_context, write_keys};
 use super::key_error;
 use super::region_error::KeySpace;
-use crate::executor::{Authorized, CommitRejection, NotCommitted, ResolveRegion};
+use crate::executor::{Authorized, CommitRejection, NotCommitted, Rejection, ResolveRegion};
 use crate::service::permissions::busy_with_foreign_lock;
 
 /// How long a status check tries to resolve an async commit before it reports the lock as alive.
@@ -46,26 +46,32 @@ pub(crate) async fn commit_with<E: Engine>(
     to_wire: fn(KeyError) -> kvrpcpb::KeyError,
 ) -> Result<CommitResponse, Status> {
     let (context, command) = commit_command(request)?;
-    answer(executor.commit(&context, &command).await, KeySpace::Transactional, |reply| match reply {
-        Ok(()) => CommitResponse::default(),
-        Err(reason) => not_committed(reason, command.commit_ts, to_wire),
-    })
+    commit_response(executor.commit(&context, &command).await, command.commit_ts, to_wire)
 }
 
-/// Like [`commit_with`], but also rolls the transaction back if the primary's `min_commit_ts` is above the timestamp.
+/// Like [`commit_with`], but rolls the transaction back if the commit fails because the primary lock's `min_commit_ts`
+/// is above the commit timestamp. This is for clients that would neither retry nor roll back themselves.
 pub(crate) async fn commit_or_roll_back<E: Engine>(
     executor: Authorized<'_, E>,
     request: CommitRequest,
 ) -> Result<CommitResponse, Status> {
     let (context, command) = commit_command(request)?;
-    answer(executor.commit_or_roll_back(&context, &command).await, KeySpace::Transactional, |reply| match reply {
+    commit_response(executor.commit_or_roll_back(&context, &command).await, command.commit_ts, key_error::to_wire)
+}
+
+fn commit_response(
+    result: Result<Result<(), NotCommitted>, Rejection>,
+    commit_ts: Timestamp,
+    to_wire: fn(KeyError) -> kvrpcpb::KeyError,
+) -> Result<CommitResponse, Status> {
+    answer(result, KeySpace::Transactional, |reply| match reply {
         Ok(()) => CommitResponse::default(),
-        Err(reason) => not_committed(reason, command.commit_ts, key_error::to_wire),
+        Err(reason) => not_committed(reason, commit_ts, to_wire),
     })
 }
 
-/// Like [`commit_with`], but the request's timestamp is a lower bound. With `resolves`, keys without a lock are
-/// skipped, as in ResolveLock.
+/// Like [`commit_with`], but may commit above the requested timestamp, and returns the timestamp that was used. If
+/// `resolves` is true, keys without a lock are skipped, as in ResolveLock.
 pub(crate) async fn commit_at_least<E: Engine>(
     executor: Authorized<'_, E>,
     request: CommitRequest,
@@ -131,8 +137,8 @@ pub(crate) async fn batch_rollback<E: Engine>(
     })
 }
 
-/// Serves KvCheckTxnStatus. TiKV's clients send this request only for a lock that they have encountered, or for their
-/// own transaction, so `has_met_lock` is true.
+/// Serves KvCheckTxnStatus. TiKV's clients ask about another transaction only after encountering one of its locks, so
+/// `has_met_lock` is true. The executor recognizes a client's check of its own transaction by the timestamps.
 pub(crate) async fn check_txn_status<E: Engine>(
     executor: Authorized<'_, E>,
     request: CheckTxnStatusRequest,
@@ -187,11 +193,13 @@ pub(crate) async fn check_or_finish_txn<E: Engine>(
 ) -> Result<CheckTxnStatusResponse, Status> {
     let response = txn_status(executor, request.clone(), false).await?;
     let start_ts = Timestamp(request.lock_ts);
-    // `finish_locks` checks the TTL again, by the cluster's clock. So skip a transaction whose timestamps come from a
-    // program's own counter, which cannot be compared with that clock.
+    // Resolve only transactions whose timestamps come from the cluster's oracle (`orders_commit`). `finish_locks`
+    // checks the TTL again with the oracle's clock, which cannot be compared with timestamps that an application
+    // generates.
     let has_expired =
         executor.orders_commit(start_ts) && start_ts.ttl_over(response.lock_ttl, Timestamp(request.current_ts));
-    // No permission check is needed here. `lock_info` is set only if the caller may write all keys that the lock names.
+    // The node's own client resolves the lock with full permissions. That is safe, because `lock_info` is set only if
+    // the caller may write all keys that the lock names.
     let abandoned = response.lock_info.as_ref().filter(|lock| lock.use_async_commit && has_expired);
     let Some((client, lock)) = executor.client().zip(abandoned) else { return Ok(response) };
     let locks = vec![lock.clone()];
@@ -224,9 +232,9 @@ pub(crate) async fn check_secondary_locks<E: Engine>(
     answer(result, KeySpace::Transactional, |reply| secondary_locks_response(reply, &command.keys))
 }
 
-/// Encodes the reply. A client takes a response with fewer locks than keys as final: committed if the response has a
-/// timestamp, and rolled back otherwise. But the executor also replies with a single lock if the caller lacks the
-/// permission to change that lock. Such a reply gets an error, so that the client does not take it for a rollback.
+/// Encodes the reply. If the caller has no permission to change a lock, the executor replies with that lock alone. Such
+/// a reply is sent with a region error, because a client that gets fewer locks than keys and no commit timestamp
+/// concludes that the transaction was rolled back.
 fn secondary_locks_response(reply: SecondaryLocks, keys: &[Key]) -> CheckSecondaryLocksResponse {
     match reply {
         SecondaryLocks::AllLocked(locks) => {
@@ -252,7 +260,7 @@ pub(crate) async fn cleanup<E: Engine>(
     };
     let result = executor.clean_up(&context, &command).await;
     answer(result, KeySpace::Transactional, |reply| match reply {
-        // For this call, a commit is a result and not an error.
+        // Cleanup reports an already committed transaction in `commit_version`, not as an error.
         Err(KeyError::Committed { commit_ts, .. }) => {
             CleanupResponse { commit_version: commit_ts.0, ..Default::default() }
         }
@@ -279,7 +287,8 @@ pub(crate) async fn txn_heart_beat<E: Engine>(
     })
 }
 
-/// Resolves the named keys, or else all locks in the region of one or of several transactions.
+/// Resolves the locks on `keys`. If the request has no keys, resolves all locks in the region that belong to the
+/// transactions in `txn_infos`, or to `start_version` if `txn_infos` is empty.
 pub(crate) async fn resolve_lock<E: Engine>(
     executor: Authorized<'_, E>,
     request: ResolveLockRequest,

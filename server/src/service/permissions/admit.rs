@@ -1,5 +1,5 @@
-//! Decides whether a caller may make a call on the gRPC port, by the call's row in `call_rights.rs`.
-//! The keys of the request are checked later, by the service.
+//! Decides whether a caller may make a call on the gRPC port. `call_rights.rs` lists the permission that each call
+//! requires. Permissions on the request's keys are checked later, by the service.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,13 +32,13 @@ pub(super) const LOCK_WAITS: &str = "/tikvpb.Tikv/GetLockWaitInfo";
 /// than other keys. So these calls get a [`RequestScope`], with which their service checks the requested key.
 const ETCD: &str = "/etcdserverpb.KV/";
 
-/// Calls whose required permission depends on the request. Their service checks the permission and audits the outcome.
+/// Calls whose required permission depends on the request's contents. Their service checks and audits them.
 const DECIDED_LATER: [&str; 3] = [DESTROY_RANGE, HOLD_SAFE_POINT, "/nokvpb.FeedState/GetFeed"];
 pub(super) const DESTROY_RANGE: &str = "/tikvpb.Tikv/UnsafeDestroyRange";
 pub(super) const HOLD_SAFE_POINT: &str = "/pdpb.PD/UpdateServiceGCSafePoint";
 
-/// A step of replication to a standby. The call gets a [`RequestScope`], because a request with `needs_all_keys` is
-/// denied unless the caller may read and write all transactional keys.
+/// The call with which the replicator reads and writes a region. It gets a [`RequestScope`], so that its service can
+/// deny a request with `needs_all_keys` unless the caller may read and write all transactional keys.
 const STANDBY_STEP: &str = "/nokvpb.Standby/Step";
 /// Calls that a replicator makes many times a second. Only their denials are written to the audit log.
 const REPLICATING: [&str; 3] =
@@ -48,9 +48,9 @@ const REPLICATING: [&str; 3] =
 const CHANGE: &str = "/nokvpb.Placement/ChangeAccess";
 const LOOK: &str = "/nokvpb.Placement/GetAccess";
 
-/// Decides whether a caller may make a gRPC call, by the call's row in `call_rights.rs`.
+/// Checks a caller's permission for a gRPC call, and writes the outcome to the audit log.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Admission {
+pub(in crate::service) struct Authorizer {
     pub(in crate::service) access: Access,
     /// This node's client of its own cluster.
     pub(super) node: Option<Client>,
@@ -58,13 +58,13 @@ pub(in crate::service) struct Admission {
     pub(super) usages: Usages,
 }
 
-impl Admission {
+impl Authorizer {
     pub(in crate::service) fn new(access: Access, node: Option<Client>, audit: Audit) -> Self {
         Self { access, node, audit, usages: Usages::default() }
     }
 
-    /// Admits a request, and returns its scope, with which the handler checks the caller's permissions on keys. A call
-    /// that needs no such check may get no scope. If its handler asks for one, [`RequestScope::of`] fails.
+    /// Checks that the caller may make this call. Returns the caller's [`RequestScope`], with which the handler checks
+    /// permissions on keys. May return `None` if the call needs no such check; [`RequestScope::of`] then fails.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`, `PERMISSION_DENIED` or `RESOURCE_EXHAUSTED`, with advice in the message. `UNIMPLEMENTED` for
@@ -90,8 +90,9 @@ impl Admission {
                     RequestScope::unrestricted()
                 }));
             }
-            // Admit calls between nodes before the table of users is loaded. The table comes from placement, whose
-            // members need these calls to elect a leader. With `--tls accept`, they may have no certificates yet.
+            // Admit calls between nodes even before the table of users is loaded. The table comes from placement, which
+            // cannot elect a leader without these calls. With `--tls accept`, a node may have no certificate yet, so a
+            // caller without TLS also counts as a node.
             if !rules.is_known() && peer.may_act_as_node() && super::is_of_nodes(path) {
                 return Ok(None);
             }
@@ -102,7 +103,7 @@ impl Admission {
             self.note(user, connection.address(), record)
         };
         let rights = self.access.rights_of(request.headers(), request.extensions()).inspect_err(|status| {
-            // A client that guesses tokens must not fill the audit log.
+            // Do not audit an address that has sent too many unknown tokens, because it could fill the audit log.
             if !is_guessing(status) {
                 note(peer.common_name().unwrap_or_default(), status.message());
             }
@@ -113,7 +114,7 @@ impl Admission {
         let is_decided_later = DECIDED_LATER.contains(&path);
         let is_routine = is_decided_later || REPLICATING.contains(&path);
         let changes = matches!(needs, Needs::Right(Right::Operate | Right::Admin)) && !is_routine;
-        // A node has an empty user name and is not audited, unless it calls on behalf of a user.
+        // Audit the calls that change the cluster. Skip those that a node makes for itself; they have no user name.
         let is_noted = !changes || rights.user().is_empty() || path == CHANGE || note(rights.user(), "allowed");
         if !is_noted && needs == Needs::Right(Right::Admin) && path != LOOK {
             return Err(Status::unavailable(NO_ROOM));
@@ -147,7 +148,7 @@ impl Admission {
             None => {}
         }
         needs.ok_or_else(|| {
-            // Clients fall back to older calls when they get this status.
+            // The call is unknown. Return `UNIMPLEMENTED`, on which clients fall back to older calls.
             Status::unimplemented(format!("{:?} is not supported", ShownKey::new(path)))
         })
     }
@@ -162,7 +163,8 @@ impl Admission {
         self.audit.note(Record { user: user.to_owned(), address, ..record })
     }
 
-    /// The handle with which the service audits a change of users or roles. Only the service knows what has changed.
+    /// For a call that changes users or roles, returns a handle with which the service writes the audit record. Only
+    /// the service knows what has changed.
     pub(in crate::service) fn audited(&self, path: &str, connection: &Connection) -> Option<AuditedChange> {
         (path == CHANGE && self.audit.is_on()).then(|| AuditedChange::new(&self.audit, connection.address()))
     }

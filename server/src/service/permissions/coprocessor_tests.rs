@@ -11,7 +11,7 @@ use nokv_proto::kvrpcpb::Context;
 
 use super::call_rights::{Needs, needs_of};
 use super::principal::Principal;
-use super::{Admission, GuardedExecutor, RequestScope};
+use super::{Authorizer, GuardedExecutor, RequestScope};
 use crate::access::Access;
 use crate::audit::Audit;
 use crate::executor::tests::Rig;
@@ -27,7 +27,7 @@ fn user(operation: Operation, spaces: KeySpaces) -> RequestScope {
     let access = Access::default();
     access.take(&AccessTable { revision: 1, enabled: true, roles, users, tokens: Vec::new() }).unwrap();
     let rights = access.rules().user("ann").unwrap();
-    RequestScope::user(Principal::for_test(&Arc::new(Admission::new(access, None, Audit::default())), 1, rights))
+    RequestScope::user(Principal::for_test(&Arc::new(Authorizer::new(access, None, Audit::default())), 1, rights))
 }
 
 fn handles(from: i64, to: i64) -> KeyRange {

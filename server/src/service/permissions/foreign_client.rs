@@ -1,18 +1,19 @@
-//! Identifies the client library of a request. NoKV's Rust client makes the same calls as TiKV's clients, and declares
-//! itself with the header `nokv-cluster-id`. Every other caller is foreign, with one exception.
+//! Identifies the client library that sent a request. NoKV's Rust client makes the same calls as TiKV's clients, and
+//! identifies itself with the header `nokv-cluster-id`. Any other library is called *foreign*.
 //!
-//! Releases 0.1 to 0.3 send no such header, and neither does release 0.4 before it knows the cluster's id. Their
-//! streams carry the user agent of tonic 0.14, and their unary calls carry none. `--no-old-clients` ends that guess.
+//! Releases 0.1 to 0.3 of NoKV's Rust client do not send the header, and neither does release 0.4 before it knows the
+//! cluster id. They are recognized by their user agent instead: tonic 0.14 on streams, and none on unary calls.
+//! `--no-old-clients` disables this fallback.
 
 use nokv_transport::Recipient;
 use tonic::Request;
 
 use crate::executor::ClientKind;
 
-/// The user agent of the releases that do not declare themselves.
+/// The user agent of the releases of NoKV's Rust client that send no `nokv-cluster-id` header.
 const OLD_RELEASES: &str = "tonic/0.14.";
 
-/// Marks a request to a node that does not guess. It has no size, so attaching it allocates nothing.
+/// The request extension that `--no-old-clients` adds. The type is zero-sized, so attaching it allocates nothing.
 #[derive(Clone, Copy)]
 pub(in crate::service) struct NoOldClients;
 
@@ -27,7 +28,7 @@ pub(super) fn client_kind<T>(request: &Request<T>) -> ClientKind {
     let Some(agent) = request.metadata().get("user-agent") else {
         return if guesses { ClientKind::Own } else { ClientKind::Foreign };
     };
-    // A program or a proxy may add its own name.
+    // Check each word of the user agent, because an application or a proxy may add its own name.
     let products = || agent.to_str().unwrap_or_default().split(' ');
     if products().any(|it| it.starts_with("tonic/") && !(guesses && it.starts_with(OLD_RELEASES))) {
         ClientKind::ClientRust

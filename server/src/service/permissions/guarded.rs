@@ -1,5 +1,6 @@
-//! The wrapper through which services use the executor. A service accesses keys only with a [`RequestScope`]. The keys
-//! of a request are checked before its handler runs, and other users' keys are removed from the response.
+//! The wrapper through which services use the executor. To access keys, a service must present the caller's identity, a
+//! [`RequestScope`]. The request's keys are checked before the handler runs, and keys that the caller may not access
+//! are removed from the response.
 
 use std::any::type_name;
 use std::ops::Range;
@@ -37,9 +38,9 @@ const OVER_LIMIT: &str = "rate limit exceeded: this user's requests or bytes per
 /// The backoff that is sent to a client which is blocked by another user's lock.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// An executor that can be used only on behalf of a caller. The store's services hold one instead of the [`Executor`].
+/// An executor that accesses keys only after a permission check. Services hold this type instead of the [`Executor`].
 ///
-/// A handler presents its scope and names its keys:
+/// A handler passes the caller's [`RequestScope`] and the keys that it will access:
 ///
 /// ```
 /// # use nokv_access::{Action, KeySpace};
@@ -226,13 +227,14 @@ impl<E: Engine> std::fmt::Debug for GuardedExecutor<E> {
     }
 }
 
-/// The locks and keys that a response may show.
+/// The locks and keys that a response may show: all of them, or only those that the user's permissions cover.
 enum Visible<'a> {
     Everything,
     Granted(&'a Principal, Arc<Rights>),
 }
 
-/// Checks the request's keys and the caller's rate limits. The error is the response to send instead.
+/// Checks the caller's permissions on the request's keys, and the caller's rate limits. If the request is rejected,
+/// `Err` contains the response or the gRPC status to return.
 fn admitted<'a, Q: Guarded + Message, A: Revealing>(
     scope: &'a RequestScope,
     request: &Q,
@@ -270,8 +272,9 @@ fn call_name(request: &str) -> &str {
     }
 }
 
-/// Serves a user who may not write all keys. If the response contains a lock that the user may not see, this node tries
-/// to resolve the lock, and then runs the request again.
+/// Serves a user who may not write all keys. A lock that names a key which the user may not write is never returned.
+/// Instead, this node tries to resolve the lock and runs the request again. After [`WAIT_MAX`], the response is
+/// `server_is_busy`.
 async fn limited<Q, A, F>(
     principal: &Principal,
     rights: Arc<Rights>,

@@ -38,7 +38,7 @@ mod tests;
 mod usage;
 
 pub(super) use self::foreign_client::NoOldClients;
-pub(super) use admit::Admission;
+pub(super) use admit::Authorizer;
 pub use admit::monitor_may_call;
 pub(super) use call_rights::is_of_nodes;
 pub use guarded::GuardedExecutor;

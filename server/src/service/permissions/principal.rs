@@ -14,7 +14,7 @@ use tonic::Status;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
-use super::Admission;
+use super::Authorizer;
 use super::admit::{HOLD_SAFE_POINT, check_right};
 use super::usage::Usage;
 use crate::access::is_guessing;
@@ -27,7 +27,7 @@ const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// The sender of a request, or of all requests of a stream.
 pub(super) struct Principal {
-    admission: Arc<Admission>,
+    authorizer: Arc<Authorizer>,
     /// Its token, if it shows one, and the other end of its connection.
     headers: HeaderMap,
     peer: Arc<Peer>,
@@ -48,22 +48,22 @@ pub(super) struct Known {
 }
 
 impl Known {
-    fn new(admission: &Admission, revision: u64, rights: Arc<Rights>) -> Self {
-        let usage = admission.usages.of(&rights);
+    fn new(authorizer: &Authorizer, revision: u64, rights: Arc<Rights>) -> Self {
+        let usage = authorizer.usages.of(&rights);
         Self { revision, until: Instant::now() + TRUSTED, rights, usage }
     }
 }
 
 impl Principal {
     pub(super) fn new(
-        admission: &Arc<Admission>,
+        authorizer: &Arc<Authorizer>,
         headers: &HeaderMap,
         peer: Arc<Peer>,
         address: Option<SocketAddr>,
     ) -> Self {
         let token = headers.get(AUTHORIZATION).map(|token| (AUTHORIZATION, token.clone()));
         Self {
-            admission: admission.clone(),
+            authorizer: authorizer.clone(),
             headers: token.into_iter().collect(),
             peer,
             address,
@@ -74,7 +74,7 @@ impl Principal {
 
     /// The same, with rights that were looked up a moment ago, when the table had this revision.
     pub(super) fn with(self, revision: u64, rights: Arc<Rights>) -> Self {
-        let known = Known::new(&self.admission, revision, rights);
+        let known = Known::new(&self.authorizer, revision, rights);
         Self { known: Mutex::new(Some(known)), ..self }
     }
 
@@ -84,7 +84,7 @@ impl Principal {
     /// As [`crate::access::Access::rights_of`].
     pub(super) fn known(&self) -> Result<Option<Known>, Status> {
         let revision = {
-            let rules = self.admission.access.rules();
+            let rules = self.authorizer.access.rules();
             if !rules.is_enabled() {
                 drop(rules);
                 return self.check_token().map(|()| None);
@@ -98,8 +98,8 @@ impl Principal {
         }
         let mut extensions = Extensions::new();
         extensions.insert(self.peer.clone());
-        let rights = self.admission.access.rights_of(&self.headers, &extensions)?;
-        Ok(Some(known.insert(Known::new(&self.admission, revision, rights)).clone()))
+        let rights = self.authorizer.access.rights_of(&self.headers, &extensions)?;
+        Ok(Some(known.insert(Known::new(&self.authorizer, revision, rights)).clone()))
     }
 
     /// Its name at the last check; empty if there was none.
@@ -142,7 +142,7 @@ impl Principal {
 
     pub(super) fn note_call(&self, user: &str, call: &str, outcome: &str) {
         let (call, outcome) = (call.trim_start_matches('/').to_owned(), outcome.to_owned());
-        self.admission.note(user, self.address, Record { call, outcome, ..Record::default() });
+        self.authorizer.note(user, self.address, Record { call, outcome, ..Record::default() });
     }
 
     /// Refuses whose token does not count any more, if nothing else says who it is.
@@ -154,7 +154,7 @@ impl Principal {
         if until.is_some_and(|until| Instant::now() < until) {
             return Ok(());
         }
-        let access = &self.admission.access;
+        let access = &self.authorizer.access;
         if !access.is_identified(&self.headers, &self.peer) {
             return Err(access.unidentified(&self.headers, Some(&self.peer)));
         }
@@ -167,19 +167,19 @@ impl Principal {
         let Some(usage) = &known.usage else { return Ok(()) };
         let limits = known.rights.limits();
         let bytes = if limits.bytes_per_s == 0 { 0 } else { bytes() as u64 };
-        usage.take(self.admission.usages.now_us(), bytes, limits)
+        usage.take(self.authorizer.usages.now_us(), bytes, limits)
     }
 
     /// Writes into the audit log what became of a request for keys, to a region.
     pub(super) fn note(&self, known: &Known, (call, region): (&str, u64), keys: Vec<String>, outcome: &str) {
         // Nothing is refused for want of room there: such requests are too many.
         let record = Record { call: call.to_owned(), region, keys, outcome: outcome.to_owned(), ..Record::default() };
-        self.admission.note(known.rights.user(), self.address, record);
+        self.authorizer.note(known.rights.user(), self.address, record);
     }
 
     /// Has this node finish locks that their transactions have left, or waits a little for those that go on.
     pub(super) async fn finish(&self, locks: Vec<LockInfo>) {
-        match &self.admission.node {
+        match &self.authorizer.node {
             // Whether it succeeded shows when the request is tried again.
             Some(node) => drop(node.with_deadline(FINISH_MAX).finish_locks(locks).await),
             // Somebody else has to.
@@ -197,8 +197,8 @@ impl fmt::Debug for Principal {
 #[cfg(test)]
 impl Principal {
     /// A user without credentials, whose rights are trusted for as long as the table has this revision.
-    pub(super) fn for_test(admission: &Arc<Admission>, revision: u64, rights: Arc<Rights>) -> Self {
-        let known = Known { until: Instant::now() + 86_400 * TRUSTED, ..Known::new(admission, revision, rights) };
-        Self { known: Mutex::new(Some(known)), ..Self::new(admission, &HeaderMap::new(), Arc::default(), None) }
+    pub(super) fn for_test(authorizer: &Arc<Authorizer>, revision: u64, rights: Arc<Rights>) -> Self {
+        let known = Known { until: Instant::now() + 86_400 * TRUSTED, ..Known::new(authorizer, revision, rights) };
+        Self { known: Mutex::new(Some(known)), ..Self::new(authorizer, &HeaderMap::new(), Arc::default(), None) }
     }
 }

@@ -1,5 +1,5 @@
-//! The scope of a request identifies its caller, which is a user or is explicitly unrestricted. A scope is created at
-//! admission and passed as an argument, so a check gives the same result on every task and thread.
+//! A [`RequestScope`] identifies the caller of a request: either a user, or explicitly an unrestricted caller. The
+//! router creates the scope. It is passed as an argument, so permission checks work on any task or thread.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ enum Sender {
     User(Arc<Principal>),
 }
 
-/// Marks a request as admitted without restrictions. It has no size, so attaching it allocates nothing.
+/// The request extension for an unrestricted caller. The type is zero-sized, so attaching it allocates nothing.
 #[derive(Clone, Copy)]
 struct AdmittedUnrestricted;
 
@@ -66,8 +66,8 @@ impl RequestScope {
         self.client
     }
 
-    /// Marks the client as not being NoKV's Rust client. Services call this for protocols that the Rust client does not
-    /// use, so that NoKV's reserved keys stay hidden.
+    /// Records that the client is not NoKV's Rust client, so that NoKV's reserved keys are hidden from the client.
+    /// Services call this for the protocols that NoKV's Rust client does not use.
     pub(in crate::service) fn of_foreign_client(self) -> Self {
         Self { client: self.client.max(ClientKind::Foreign), ..self }
     }
@@ -97,7 +97,7 @@ impl RequestScope {
         request
     }
 
-    /// Passes the scope to the service that receives the request with these extensions.
+    /// Stores the scope in a request's extensions, where [`RequestScope::of`] finds it.
     pub(in crate::service) fn attach_to(self, extensions: &mut Extensions) {
         match self.sender {
             Sender::Unrestricted => drop(extensions.insert(AdmittedUnrestricted)),
@@ -127,8 +127,8 @@ impl RequestScope {
             .inspect_err(|denial| principal.note_call(known.rights.user(), call, denial.message()))
     }
 
-    /// Checks that the caller may set a service safe point. Returns the user's name if the per-user limits on such safe
-    /// points apply, and `None` if the caller is unrestricted or has the permission `operate`.
+    /// Checks that the caller may set a service safe point. Returns the user's name if the per-user limits on service
+    /// safe points apply. Returns `None` if the caller is unrestricted or has the permission `operate`.
     ///
     /// # Errors
     /// As [`RequestScope::check_right`], if the user lacks the permission `operate` and may read no key.
@@ -173,9 +173,9 @@ impl Caller for RequestScope {
 /// How a service treats a request that has no scope.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ScopeSource {
-    /// The service is on a node's port: the request is rejected.
+    /// The service runs behind a node's router, which attaches the scopes. A request without a scope is rejected.
     Admission,
-    /// The service was constructed directly by the owner of the executor or of placement: the request is unrestricted.
+    /// The service was constructed directly, without a router. A request without a scope is unrestricted.
     Owner,
 }
 

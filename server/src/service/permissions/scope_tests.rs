@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tonic::{Code, Request};
 
 use super::principal::Principal;
-use super::{Admission, GuardedExecutor, RequestScope};
+use super::{Authorizer, GuardedExecutor, RequestScope};
 use crate::access::Access;
 use crate::admin::RegionAdmin;
 use crate::audit::Audit;
@@ -37,8 +37,8 @@ fn ann(table: &AccessTable) -> (RequestScope, Access) {
     let access = Access::default();
     access.take(table).unwrap();
     let rights = access.rules().user("ann").unwrap();
-    let admission = Arc::new(Admission::new(access.clone(), None, Audit::default()));
-    (RequestScope::user(Principal::for_test(&admission, table.revision, rights)), access)
+    let authorizer = Arc::new(Authorizer::new(access.clone(), None, Audit::default()));
+    (RequestScope::user(Principal::for_test(&authorizer, table.revision, rights)), access)
 }
 
 fn put(key: &'static str) -> RawPutRequest {

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 160] = [
+pub const MUTATIONS: [Mutation; 161] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -50,6 +50,7 @@ pub const MUTATIONS: [Mutation; 160] = [
     mutation(failpoint::TRUST_STOPPED_CLOCK, "raftstore: time", 200),
     mutation(failpoint::KEEP_LEASE_AT_TRANSFER, "transfers*", 200),
     mutation(failpoint::REUSE_READ_CONTEXT, "raftstore: read", 3_000),
+    mutation(nokv_raftstore::peer::JOIN_APPENDS_ACROSS_GAPS, "raftstore: deferred", 200),
     mutation(failpoint::ANSWER_BEFORE_COMMIT, "raftstore: propose", 10),
     mutation(failpoint::COMPACT_LOG_BEFORE_SYNC, "engine: separate raft log", 2_000),
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
@@ -80,7 +81,7 @@ pub const MUTATIONS: [Mutation; 160] = [
     mutation(nokv_server::executor::OVERLOOK_IDLE_LOCKS, "client-go: safe point", 40),
     mutation(failpoint::RELEASE_LATCHES_EARLY, "server: executor", 40),
     mutation(failpoint::FOLLOW_FAILED_WRITES, "server: hot keys", 40),
-    mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 1_000),
+    mutation(failpoint::ANSWER_BEFORE_PENDING_WRITES, "server: hot keys", 16),
     mutation(failpoint::HAND_OVER_OLD_VALUE, "server: hot keys", 8),
     mutation(failpoint::COMMIT_BLIND_WRITES_IN_ANY_ORDER, "server: hot keys", 8),
     mutation(failpoint::REPEAT_BLIND_WRITES, "server: hot keys", 40),
@@ -109,7 +110,7 @@ pub const MUTATIONS: [Mutation; 160] = [
     mutation(commits::INHERIT_ANY_BOUND, "locks_transfers", 40),
     mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
     mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
-    mutation(nokv_server::failpoints::NAME_UNKNOWN_LEADER, "server: placement", 200),
+    mutation(nokv_server::failpoints::NAME_UNKNOWN_LEADER, "placement_everything", 200),
     mutation(reads::NEWEST_PASSES_PRIMARY_LOCK, "percolator: read point", 40),
     mutation(reads::NEWEST_PASSES_IN_MEMORY_LOCKS, "percolator: in-memory locks", 40),
     mutation(ranges::DELETE_RANGE_UNORDERED, "server: range deletion", 40),

@@ -7,7 +7,7 @@
 //! | `log_matching.rs`, `acknowledged_on_quorum.rs` | the logs |
 //! | `applied_prefix.rs`, `same_state.rs`, `own_range.rs` | the applied state of replicas |
 //! | `regions_tile.rs`, `epochs.rs`, `tombstones.rs` | changes of regions and their members |
-//! | `no_lock_left.rs`, `whole_records.rs`, `timestamps.rs` | transactions, and their time |
+//! | `no_lock_left.rs`, `whole_records.rs`, `reported_commits.rs`, `timestamps.rs` | transactions, and their time |
 //! | `bounds.rs` | queues |
 //! | `healed.rs` | conditions at the end |
 
@@ -22,6 +22,7 @@ mod no_lock_left;
 mod one_leader;
 mod own_range;
 mod regions_tile;
+mod reported_commits;
 mod same_state;
 mod timestamps;
 mod tombstones;
@@ -69,6 +70,7 @@ pub struct Invariants {
     pub last_logs: LastLogs,
     /// Everything that was committed, in runs whose checkers need it.
     pub history: parking_lot::Mutex<Option<crate::checkers::feed::History>>,
+    checks_reported_commits: std::sync::atomic::AtomicBool,
 }
 
 impl World {

@@ -122,7 +122,11 @@ impl Workloads {
     /// # Errors
     /// The client's.
     pub async fn prepare(&self, client: &Client) -> Result<(), Error> {
-        if self.gateways.is_some() || self.scenario.has_hot_keys() {
+        if self.gateways.is_some() {
+            return Ok(());
+        }
+        if self.scenario.has_hot_keys() {
+            self.world.check_reported_commits();
             return Ok(());
         }
         if self.scenario.has_coprocessor() {

@@ -317,8 +317,14 @@ macro_rules! calls {
                 if self.allows_pushes.load(Ordering::Relaxed) {
                     request.min_commit_ts = request.min_commit_ts.max(request.start_version + 1);
                 }
-                Box::pin(self.call(address, "txn_prewrite", request, |node: Arc<Node>, request| async move {
-                    node.tikv.kv_prewrite(Request::new(request)).await
+                let world = self.world.clone();
+                Box::pin(self.call(address, "txn_prewrite", request, move |node: Arc<Node>, request| {
+                    let world = world.clone();
+                    async move {
+                        let response = node.tikv.kv_prewrite(Request::new(request)).await?;
+                        world.check_write_conflicts(response.get_ref());
+                        Ok(response)
+                    }
                 }))
             }
 

@@ -28,6 +28,7 @@ impl Peer {
         let waits = self.heard_followers().filter(|(_, knows)| *knows < committed).map(|(id, _)| id);
         for id in waits.collect::<Vec<_>>() {
             self.raw.raft.send_append(id);
+            self.deferred.has_commit_broadcast = self.raw.has_ready();
         }
     }
 

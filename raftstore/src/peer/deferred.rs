@@ -33,6 +33,9 @@ pub(super) struct Deferred {
     kept: Vec<Message>,
     /// The time at which the deferred appends are sent.
     release: MonotonicTime,
+    /// raft-rs holds an empty append that a read waits for. A proposal would add entries to that append, and the append
+    /// could then be deferred. So proposals wait for the next iteration.
+    pub(super) has_commit_broadcast: bool,
 }
 
 impl Peer {

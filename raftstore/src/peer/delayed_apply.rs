@@ -14,8 +14,8 @@ pub(super) struct DelayedApply {
     entries: Option<CommittedEntries>,
     /// Entries wait until then, counted from when the last ones were handed over.
     release: MonotonicTime,
-    /// The leader has sent nothing but what is committed: it does so where somebody waits.
-    pub(super) is_asked: bool,
+    /// The commit index of the last empty append. The leader sends such an append when a read waits for that index.
+    pub(super) awaited_index: u64,
 }
 
 impl DelayedApply {
@@ -38,7 +38,7 @@ impl Peer {
             (waiting, new) => waiting.or(new)?,
         };
         let is_due = self.delayed.release <= self.now
-            || std::mem::take(&mut self.delayed.is_asked)
+            || waiting.entries.first().is_some_and(|first| first.index <= self.delayed.awaited_index)
             || self.leads()
             || self.removing.is_some()
             || waiting.bytes > self.config.apply_inline_bytes_max

@@ -44,7 +44,9 @@ impl Peer {
         if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
             self.offers.note_welcome(message.from, &envelope.extra_ctx);
         }
-        self.delayed.is_asked |= message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
+        if message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty() {
+            self.delayed.awaited_index = self.delayed.awaited_index.max(message.commit);
+        }
         if !is_response(&message) {
             return self.step_raft(message);
         }

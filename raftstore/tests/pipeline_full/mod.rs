@@ -111,3 +111,29 @@ fn a_write_that_is_refused_extends_no_lease() {
     assert!(matches!((accepted.try_recv(), refused.try_recv()), (Ok(Some(Ok(()))), Ok(Some(Err(_))))));
     assert!(cluster.node(leader).lease_view(1).is_none(), "no follower has heard of it for longer than a lease");
 }
+
+/// A follower read makes the leader broadcast its commit index, and then waits until the follower has applied it.
+#[test]
+fn a_broadcast_commit_is_applied_within_a_round_trip_despite_deferral() {
+    for has_queued_write in [false, true] {
+        let mut cluster =
+            Cluster::new(3, &[], Config { follower_lag_max: Duration::from_millis(50), ..Config::default() });
+        let leader = cluster.elect(1);
+        let write_two = |cluster: &mut Cluster| [0, 1].map(|key| cluster.node(leader).put(1, &[key], b"value"));
+        for round in 0..20 {
+            for _ in 0..20 + round {
+                let _writes = write_two(&mut cluster);
+                cluster.run(Duration::from_millis(3));
+            }
+            let read_index = cluster.node(leader).status(1).committed_index;
+            cluster.node(leader).send(StoreMessage::BroadcastCommit(RegionId(1)));
+            let _writes = has_queued_write.then(|| write_two(&mut cluster));
+            cluster.run(Duration::from_millis(3));
+            let applied: Vec<_> = cluster.up().map(|node| node.status(1).applied_index).collect();
+            assert!(
+                applied.iter().all(|it| *it >= read_index),
+                "{has_queued_write}, {round}: {applied:?} of {read_index}"
+            );
+        }
+    }
+}

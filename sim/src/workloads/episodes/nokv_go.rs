@@ -38,6 +38,8 @@ pub(super) struct NokvGoClient {
     placement: Arc<TikvClient>,
     /// The peers of each region, which only `epoch_not_match` renews.
     cached: Arc<Mutex<BTreeMap<u64, Peers>>>,
+    /// The peer that served the last request of each region. The next request goes there too, as in the real client.
+    leaders: Arc<Mutex<BTreeMap<u64, pb::RegionPeer>>>,
 }
 
 /// A region's peers as the client knows them.
@@ -56,12 +58,16 @@ macro_rules! calls {
             };
             for _ in 0..TRIES {
                 let (context, peers, address, end) = self.route(key).await?;
-                let region = context.region_id;
+                let (region, peer) = (context.region_id, context.peer);
                 let request = pb::$envelope { context: Some(context), request: Some(request.clone()) };
                 let call = self.link.call(&address, concat!("pb.", stringify!($method)), request, serve);
                 let answer = timeout(TIMEOUT, call).await.ok()?.inspect_err(|error| self.failed(error)).ok()?;
                 match answer.region_error {
-                    None => return Some((answer.response.unwrap_or_default(), end)),
+                    None => {
+                        let has_placement = self.world.options.placement.is_some();
+                        self.leaders.lock().extend(peer.filter(|_| has_placement).map(|peer| (region, peer)));
+                        return Some((answer.response.unwrap_or_default(), end));
+                    }
                     Some(error) => self.follow(region, &peers, error)?,
                 }
             }
@@ -72,7 +78,7 @@ macro_rules! calls {
 
 impl NokvGoClient {
     pub(super) fn new(world: &Arc<World>, link: Arc<ClientLink>, placement: Arc<TikvClient>) -> Self {
-        NokvGoClient { world: world.clone(), link, placement, cached: Arc::default() }
+        NokvGoClient { world: world.clone(), link, placement, cached: Arc::default(), leaders: Arc::default() }
     }
 
     calls! {
@@ -89,10 +95,12 @@ impl NokvGoClient {
         let (region, peer) = self.placement.locate(key).await?;
         let (epoch, stores) = (region.region_epoch?, region.peers.iter().map(|peer| peer.store_id).collect());
         let peers = self.cached.lock().entry(region.id).or_insert(Peers { conf_ver: epoch.conf_ver, stores }).clone();
+        let located = pb::RegionPeer { store_id: peer.store_id, peer_id: peer.id };
+        let peer = self.leaders.lock().remove(&region.id).unwrap_or(located);
         let context = pb::Context {
             region_id: region.id,
             region_epoch: Some(pb::RegionEpoch { conf_ver: peers.conf_ver, version: epoch.version }),
-            peer: Some(pb::RegionPeer { store_id: peer.store_id, peer_id: peer.id }),
+            peer: Some(peer),
             ..Default::default()
         };
         Some((context, peers, format!("store-{}", peer.store_id), Key::first_from(&region.end_key).into()))

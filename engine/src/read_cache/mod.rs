@@ -49,7 +49,7 @@ pub struct ReadCacheOptions {
     pub newest_bytes: usize,
     /// Memory for gaps, in bytes. Default 4 MiB.
     pub gaps_bytes: usize,
-    /// The minimum number of cursor steps that a gap must save to be cached. Default 16.
+    /// A range without live keys (a [`Gap`]) is cached only if crossing it took at least this many cursor steps. Default 16.
     pub gap_steps_min: u64,
 }
 
@@ -272,7 +272,7 @@ impl<'c> CacheView<'c> {
         self.cache.gaps.lock().keep(range, floor_ts, steps, self.moment);
     }
 
-    /// The minimum number of cursor steps that a gap must save to be cached.
+    /// A range without live keys (a [`Gap`]) is cached only if crossing it took at least this many cursor steps.
     pub fn gap_steps_min(&self) -> u64 {
         self.cache.gap_steps_min.load(Ordering::Relaxed)
     }

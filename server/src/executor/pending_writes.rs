@@ -190,8 +190,8 @@ impl Predecessors {
 }
 
 impl Place {
-    /// Keeps `pass`, which blocks range deletions, until the write has left its queues. Otherwise a command could read
-    /// a deleted key from the queued write.
+    /// Keeps `pass`, which blocks range deletions, while this write is pending. Otherwise a range deletion could remove
+    /// a key, and a later command could still read the key from this pending write.
     pub(super) fn holding(mut self, pass: Pass) -> Self {
         self.pass = Some(pass);
         self

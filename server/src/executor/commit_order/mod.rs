@@ -83,7 +83,8 @@ pub(super) struct LeaderTs {
     allocated_at: Instant,
     /// The earliest term and key range since which no other store has led these keys; see [`Leadership::origin`].
     origin: Leadership,
-    /// The first timestamp allocated since `origin` began. Other stores wrote no commit or rollback record above it.
+    /// The first timestamp that was allocated after this store became the leader under `origin`. Every commit and
+    /// rollback record that another store wrote is at or below this timestamp.
     since_origin: Timestamp,
 }
 

@@ -206,7 +206,8 @@ async fn drive<I, S, F>(
             return Poll::Ready(());
         }
         if work.can_begin() {
-            // More requests can start, because responses were sent or now only wait for the standby. Poll again.
+            // More requests can start, so poll again. A request stops counting against the stream's limit once its
+            // response is sent or is held for the standby.
             cx.waker().wake_by_ref();
         }
         Poll::Pending

@@ -32,9 +32,9 @@ impl RocksEngine {
         let mut batch = WriteBatch::new();
         let mut cleared = Vec::new();
         for cf in Cf::DATA {
-            if let Some(end) = self.end_of(cf, range)? {
-                batch.delete_range(cf, range.start, &end);
-                cleared.push((cf, end));
+            if let Some(last) = self.last_key(cf, range)? {
+                batch.delete_range(cf, range.start, &[last.as_slice(), &[0]].concat());
+                cleared.push((cf, last));
             }
         }
         if cleared.is_empty() {
@@ -46,23 +46,24 @@ impl RocksEngine {
         let views = self.shared.db.property_int_value(properties::NUM_SNAPSHOTS).map_err(from_rocks)?;
         if views == Some(0) {
             // Locks were deleted one by one: an older table may hold what a deletion in one of these hides.
-            for (cf, end) in cleared.iter().filter(|(cf, _)| *cf != Cf::Lock) {
+            for (cf, last) in cleared.iter().filter(|(cf, _)| *cf != Cf::Lock) {
                 // RocksDB counts a value in a blob file as dead only when a compaction drops its key.
                 if self.cf_statistics(*cf)?.blob_bytes > 0 {
                     continue;
                 }
-                let deleted = self.shared.db.delete_file_in_range_cf(self.shared.family(*cf), range.start, end);
+                // Unlike a range deletion, this call includes its upper bound.
+                let deleted = self.shared.db.delete_file_in_range_cf(self.shared.family(*cf), range.start, last);
                 deleted.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }
         }
         Ok(cleared.into_iter().map(|(cf, _)| cf).collect())
     }
 
-    /// A key just above the last one of `cf` within `range`; `None` if there is none.
-    fn end_of(&self, cf: Cf, range: KeyRange<'_>) -> Result<Option<Vec<u8>>> {
+    /// The last key of `cf` within `range`; `None` if there is none.
+    fn last_key(&self, cf: Cf, range: KeyRange<'_>) -> Result<Option<Vec<u8>>> {
         let view = self.view();
         let mut cursor = view.cursor(cf, range)?;
         cursor.seek_to_last()?;
-        Ok(cursor.key().map(|key| [key, &[0]].concat()))
+        Ok(cursor.key().map(<[u8]>::to_vec))
     }
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::{OptionFuture, join};
 use nokv_client::Client;
 use nokv_percolator::Timestamp;
 
@@ -43,8 +44,14 @@ async fn write(workloads: &Workloads, client: &TikvClient, pair: u64, random: &m
     }
     loop {
         let commit_ts = client.draw().await?;
-        tokio::time::sleep(random.millis(0, 20)).await;
-        match client.commit(start_ts, commit_ts, &primary).await? {
+        let pause = random.millis(0, 20);
+        let commit = async {
+            tokio::time::sleep(pause).await;
+            client.commit(start_ts, commit_ts, &primary).await
+        };
+        // Another client would seldom read this pair between the allocation of the timestamp and the commit.
+        let reader = OptionFuture::from(random.chance(300).then(|| read(workloads, client, pair, random)));
+        match join(commit, reader).await.0? {
             None => {
                 workloads.world.note(format_args!("pair {pair}: {number} at {commit_ts}"));
                 client.commit(start_ts, commit_ts, &other).await?;

@@ -52,6 +52,7 @@ mod import;
 mod marker;
 mod memory;
 mod prefix;
+mod pressure;
 mod raft_log;
 mod read_cache;
 mod separate_raft_log;
@@ -79,6 +80,7 @@ pub use error::{Error, Result, is_out_of_files};
 pub use file_log::{FileLogOptions, FileRaftLog, RecoveredLog, raft_log_file, salvage_raft_log};
 pub use import::Importer;
 pub use memory::{FaultPlan, MemoryCursor, MemoryEngine, MemoryView};
+pub use pressure::{PressureCause, WritePressure};
 pub use raft_log::{LogBatch, LogEntry, LogOp, RaftLog};
 pub use read_cache::{
     CacheView, Change, Gap, Lookup, ReadCache, ReadCacheOptions, ReadCacheStatistics, is_change, tombstones_passed,

@@ -15,6 +15,12 @@ pub trait RaftLog: Debug + Send + Sync + 'static {
     /// [`crate::Engine::write`], a crash preserves a prefix of the written batches.
     fn write(&self, batch: &LogBatch, sync: bool) -> Result<()>;
 
+    /// Like [`RaftLog::write`], but the caller guarantees that the data engine has synced the effects of all entries
+    /// that a [`LogOp::Compact`] removes. A log outside the data engine then need not wait for that engine.
+    fn write_presynced(&self, batch: &LogBatch, sync: bool) -> Result<()> {
+        self.write(batch, sync)
+    }
+
     /// Returns the entries `low..high` of `group` in order, up to a total size of `bytes_max`. The first entry is
     /// returned even if it exceeds the limit.
     ///

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 
-use crate::failpoint::{self, COMPACT_LOG_BEFORE_SYNC};
 use crate::{Engine, LogBatch, LogEntry, LogOp, RaftLog, Result, SharedRaftLog};
 
 /// A [`RaftLog`] that is stored in a different engine than the data.
@@ -25,7 +24,12 @@ impl<E: Engine> SeparateRaftLog<E> {
 
 impl<E: Engine> RaftLog for SeparateRaftLog<E> {
     fn write(&self, batch: &LogBatch, sync: bool) -> Result<()> {
-        sync_data_first(&self.data, batch)?;
+        sync_data_first(&self.data, batch, false)?;
+        self.log.write_ops(&batch.ops, sync)
+    }
+
+    fn write_presynced(&self, batch: &LogBatch, sync: bool) -> Result<()> {
+        sync_data_first(&self.data, batch, true)?;
         self.log.write_ops(&batch.ops, sync)
     }
 
@@ -43,11 +47,15 @@ impl<E: Engine> RaftLog for SeparateRaftLog<E> {
 }
 
 /// Syncs the data that must be on disk before `batch` is written to a separate log: `batch.data`, and the data applied
-/// from any entries that the batch removes.
-pub fn sync_data_first(data: &impl Engine, batch: &LogBatch) -> Result<()> {
-    let shortens = batch.ops.iter().any(|op| matches!(op, LogOp::Compact { .. } | LogOp::Remove { .. }));
-    if shortens || !batch.data.is_empty() {
-        data.write(&batch.data, !failpoint::is_on(COMPACT_LOG_BEFORE_SYNC))?;
+/// from any entries that the batch removes. With `is_presynced`, the caller has done that for compacted entries.
+pub(crate) fn sync_data_first(data: &impl Engine, batch: &LogBatch, is_presynced: bool) -> Result<()> {
+    let needs_sync = |op: &LogOp| match op {
+        LogOp::Compact { .. } => !is_presynced,
+        LogOp::Remove { .. } => true,
+        LogOp::Append { .. } | LogOp::State { .. } => false,
+    };
+    if !batch.data.is_empty() || batch.ops.iter().any(needs_sync) {
+        data.write(&batch.data, true)?;
     }
     Ok(())
 }

@@ -96,7 +96,12 @@ impl<E: Engine> FileRaftLog<E> {
 
 impl<E: Engine> RaftLog for FileRaftLog<E> {
     fn write(&self, batch: &LogBatch, sync: bool) -> Result<()> {
-        sync_data_first(&self.data, batch)?;
+        sync_data_first(&self.data, batch, false)?;
+        self.log.write(&batch.ops, sync)
+    }
+
+    fn write_presynced(&self, batch: &LogBatch, sync: bool) -> Result<()> {
+        sync_data_first(&self.data, batch, true)?;
         self.log.write(&batch.ops, sync)
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, properties};
 
+use super::blob_garbage::Cutoffs;
 use super::engine::RocksEngine;
 use super::tables::{SMALL_BYTES, SMALL_FILES_MAX, Span, Table, room_needed, slices, small_tables};
 use crate::{Cf, KeyRange};
@@ -22,38 +23,35 @@ pub(super) const GAIN_BYTES_MIN: u64 = 256 << 10;
 /// Free space that a compaction leaves to everything else on the disk.
 const SPARE_BYTES: u64 = 64 << 20;
 /// Part of the remaining free space that copies of live values may take until the old files are deleted.
-const ROOM_SHARE: u64 = 4;
+pub(super) const ROOM_SHARE: u64 = 4;
 /// Approximate size of the values that one compaction moves, at most.
-const MOVE_BYTES_MAX: u64 = 1 << 30;
+pub(super) const MOVE_BYTES_MAX: u64 = 1 << 30;
 /// Maximum size of what one merge of small files rewrites.
 const MERGE_BYTES_MAX: u64 = 32 << 20;
-/// RocksDB's default: the share of the blob files, oldest first, whose values a compaction moves.
-const AGE_CUTOFF: f64 = 0.25;
 
 /// Runs manual compactions. Holds the database but not the engine, so that a thread of the engine can own one.
 pub(super) struct Compactor {
     pub(super) db: Arc<DB>,
-    /// Held while the options of a column family are changed for a compaction.
-    turn: Arc<Mutex<()>>,
-    writes_blobs: bool,
-    blob_file_bytes: u64,
+    /// Locked during a manual compaction, which changes the options of blob garbage collection.
+    pub(super) cutoffs: Arc<Mutex<Cutoffs>>,
+    pub(super) blob_file_bytes: u64,
 }
 
 /// The blob files of a column family.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Blobs {
     pub(super) bytes: u64,
-    dead_bytes: u64,
-    files: u64,
+    pub(super) dead_bytes: u64,
+    pub(super) files: u64,
 }
 
 impl Blobs {
-    fn live_bytes(&self) -> u64 {
+    pub(super) fn live_bytes(&self) -> u64 {
         self.bytes.saturating_sub(self.dead_bytes)
     }
 
     /// True if at least one part in `share` is dead.
-    fn is_dead_by(&self, share: u64) -> bool {
+    pub(super) fn is_dead_by(&self, share: u64) -> bool {
         self.dead_bytes > 0 && self.dead_bytes.saturating_mul(share) >= self.bytes
     }
 
@@ -91,8 +89,7 @@ impl RocksEngine {
     pub(super) fn compactor(&self) -> Compactor {
         Compactor {
             db: Arc::clone(&self.shared.db),
-            turn: Arc::clone(&self.shared.reclaimer.turn),
-            writes_blobs: self.shared.options.blob_value_bytes_min > 0,
+            cutoffs: Arc::clone(&self.shared.reclaimer.cutoffs),
             blob_file_bytes: self.shared.options.blob_file_bytes.max(1),
         }
     }
@@ -163,22 +160,28 @@ impl Compactor {
         let Some(family) = self.family(cf) else { return };
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(last_level);
-        let _turn = self.turn.lock();
-        let has_blobs = self.blobs(cf).files > 0;
-        if has_blobs {
-            self.set_blob_collection(family, true, blob_share);
+        let mut cutoffs = self.cutoffs.lock();
+        let current = cutoffs.get_mut(cf as usize).map_or(0.0, std::mem::take);
+        if blob_share > 0.0 || current > 0.0 {
+            self.set_blob_collection(family, blob_share, 1.0);
         }
         let [first, last] = [&span.first, &span.last].map(|key| (!key.is_empty()).then_some(key));
         self.db.compact_range_cf_opt(family, first, last, &options);
-        if has_blobs {
-            self.set_blob_collection(family, self.writes_blobs, AGE_CUTOFF);
+        if blob_share > 0.0 {
+            self.set_blob_collection(family, 0.0, 1.0);
         }
     }
 
-    /// The `rocksdb` crate cannot set this for a single compaction.
-    fn set_blob_collection(&self, family: &ColumnFamily, is_on: bool, share: f64) {
-        let (is_on, share) = (is_on.to_string(), share.to_string());
-        let options = [("enable_blob_garbage_collection", &*is_on), ("blob_garbage_collection_age_cutoff", &*share)];
+    /// Makes compactions copy the live values of the oldest `share` of the blob files. RocksDB starts a compaction for
+    /// that purpose if at least `dead_share` of those files is dead. The `rocksdb` crate cannot set these options for a
+    /// single compaction.
+    pub(super) fn set_blob_collection(&self, family: &ColumnFamily, share: f64, dead_share: f64) {
+        let [is_on, share, dead_share] = [(share > 0.0).to_string(), share.to_string(), dead_share.to_string()];
+        let options = [
+            ("enable_blob_garbage_collection", &*is_on),
+            ("blob_garbage_collection_age_cutoff", &*share),
+            ("blob_garbage_collection_force_threshold", &*dead_share),
+        ];
         // It fails if the file `OPTIONS` cannot be written, which is never read. The options are in effect by then.
         let _ = self.db.set_options_cf(family, &options);
     }

@@ -12,7 +12,7 @@ use crate::Cf;
 use crate::prefix;
 
 /// Write buffers of one column family, the one being filled included; beyond it, writes wait for the flush.
-const WRITE_BUFFERS_MAX: i32 = 4;
+pub(super) const WRITE_BUFFERS_MAX: i32 = 4;
 
 /// Maximum write buffer of locks and region records. Locks go as soon as they come, and records of regions are written
 /// over and over: flushing leaves next to nothing of them. So a small write buffer costs little, and makes lookups and
@@ -28,6 +28,9 @@ const SMALL_TABLES_MAX: i32 = 512;
 /// loading millions of keys stalled for seconds. The more tables are merged at once, the less work it is.
 const TABLES_SLOWDOWN: i32 = 80;
 const TABLES_MAX: i32 = 144;
+
+/// The bytes pending compaction from which RocksDB delays writes. This is its default.
+pub(super) const PENDING_BYTES_SLOWDOWN: usize = 64 << 30;
 
 /// Size of a table. Tables are synced when they are complete, and a disk may serve no read while it stores what it was
 /// given since the last sync: 0.15 s for 64 MiB, RocksDB's own size, and three times that where three stores share it.
@@ -161,12 +164,18 @@ fn set_levels(cf: Cf, family: &mut Options) {
         family.set_target_file_size_base(Shape::SMALLEST.table_bytes());
         family.set_max_bytes_for_level_base(Shape::SMALLEST.level_bytes);
     }
-    let (slowdown, max) = match cf {
-        Cf::Lock | Cf::Raft => (SMALL_TABLES_SLOWDOWN, SMALL_TABLES_MAX),
-        Cf::Default | Cf::Write | Cf::Raw | Cf::RawV2 => (TABLES_SLOWDOWN, TABLES_MAX),
-    };
+    let (slowdown, max) = level0_limits(cf);
     family.set_level_zero_slowdown_writes_trigger(slowdown);
     family.set_level_zero_stop_writes_trigger(max);
+    family.set_soft_pending_compaction_bytes_limit(PENDING_BYTES_SLOWDOWN);
+}
+
+/// The numbers of level-0 tables at which RocksDB delays writes, and at which it stops them.
+pub(super) fn level0_limits(cf: Cf) -> (i32, i32) {
+    match cf {
+        Cf::Lock | Cf::Raft => (SMALL_TABLES_SLOWDOWN, SMALL_TABLES_MAX),
+        Cf::Default | Cf::Write | Cf::Raw | Cf::RawV2 => (TABLES_SLOWDOWN, TABLES_MAX),
+    }
 }
 
 fn set_compression(cf: Cf, family: &mut Options) {
@@ -190,6 +199,5 @@ fn set_blobs(cf: Cf, options: &RocksOptions, family: &mut Options) {
     family.set_min_blob_size(options.blob_value_bytes_min);
     family.set_blob_file_size(options.blob_file_bytes);
     family.set_blob_compression_type(DBCompressionType::Lz4);
-    // Space comes back as compaction moves the values that still live out of the oldest files.
-    family.set_enable_blob_gc(true);
+    // Blob garbage collection stays disabled until there is garbage; see `blob_garbage.rs`.
 }

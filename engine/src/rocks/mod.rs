@@ -23,16 +23,18 @@
 //! | `view.rs`, `cursor.rs` | reading |
 //! | `kept_iterator.rs` | one iterator for point reads in a row |
 //! | `statistics.rs` | figures for status pages and metrics |
+//! | `pressure.rs` | how close a write stall is |
 //! | `layout.rs`, `cache_counts.rs` | its files and background work; hits and misses of the block cache |
 //! | `import.rs`, `table_writer.rs`, `clear.rs` | bulk data: prepared as tables, taken in; ranges that go |
 //! | `block_cache.rs` | resizing the block cache |
 //! | `flusher.rs` | flushing on a thread of its own |
 //! | `compact.rs`, `tables.rs` | manual compaction; where it is worth it |
-//! | `reclaimer.rs` | returning the space of deleted data while the store is idle |
+//! | `reclaimer.rs`, `blob_garbage.rs` | returning the space of deleted data; of large values also under load |
 //! | `summary_file.rs` | saving and loading the range summaries |
 //! | `checkpoint.rs` | a copy as of one moment |
 //! | `close.rs` | flushing, closing |
 
+mod blob_garbage;
 mod block_cache;
 mod cache_counts;
 mod checkpoint;
@@ -51,6 +53,7 @@ mod kept_iterator;
 mod layout;
 mod open;
 mod options;
+mod pressure;
 mod reclaimer;
 mod salvage;
 mod short_disk;

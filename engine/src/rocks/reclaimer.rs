@@ -7,7 +7,11 @@
 //!
 //! What a deletion hides can only be estimated. After a pass that freed little the thread rests, twice as long each
 //! time, unless many more deletions arrive.
+//!
+//! Under load, RocksDB's own compactions free the space in tables. The thread then only looks after blob files; see
+//! `blob_garbage.rs`.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -17,6 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rocksdb::{FlushOptions, properties};
 
+use super::blob_garbage::Cutoffs;
 use super::compact::{Compactor, GAIN_BYTES_MIN, GAIN_SHARE};
 use super::engine::RocksEngine;
 use super::tables::{Slice, Span, slices};
@@ -42,8 +47,8 @@ const RANGES_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct Reclaimer {
     written: Arc<Written>,
-    /// Lock of manual compactions.
-    pub(super) turn: Arc<Mutex<()>>,
+    /// See [`Compactor::cutoffs`].
+    pub(super) cutoffs: Arc<Mutex<Cutoffs>>,
     thread: Mutex<Option<(Sender<()>, JoinHandle<()>)>>,
 }
 
@@ -88,6 +93,23 @@ impl Written {
             *ranges = FAMILIES.into_iter().filter_map(around).collect();
         }
     }
+
+    /// Forgets the parts of the range deletions `known` that lie in a span of `cf` that was `compacted`, and returns
+    /// the other parts. No range of `cf` may begin before that span.
+    fn forget(&self, known: Vec<(Cf, Span)>, cf: Cf, compacted: &Span) -> Vec<(Cf, Span)> {
+        let mut ranges = self.ranges.lock();
+        let beyond = (!compacted.last.is_empty()).then(|| Span::new(&[compacted.last.as_slice(), &[0]].concat(), &[]));
+        let (trimmed, mut left): (Vec<_>, Vec<_>) = known.into_iter().partition(|(of, _)| *of == cf);
+        for range in trimmed {
+            if let Some(index) = ranges.iter().position(|it| *it == range) {
+                ranges.remove(index);
+                let rest = beyond.as_ref().and_then(|beyond| range.1.intersection(beyond)).map(|rest| (cf, rest));
+                ranges.extend(rest.clone());
+                left.extend(rest);
+            }
+        }
+        left
+    }
 }
 
 impl Reclaimer {
@@ -119,7 +141,8 @@ impl Drop for Reclaimer {
 
 impl RocksEngine {
     /// Starts a thread that returns the disk space of deleted data whenever less than 256 KiB is written in an
-    /// `interval`, for which a second is right. It ends with the engine. A second call does nothing.
+    /// `interval`, for which a second is right. The space of large values is also returned under load. The thread ends
+    /// with the engine. A second call does nothing.
     ///
     /// # Errors
     /// [`Error::Disk`] if the system cannot start a thread.
@@ -130,7 +153,7 @@ impl RocksEngine {
         }
         let (stop, stopped) = channel();
         let written = Arc::clone(&self.shared.reclaimer.written);
-        let worker = Worker { compactor: self.compactor(), written, stopped, interval };
+        let worker = Worker { compactor: self.compactor(), written, stopped, interval, under_load: Cell::default() };
         let thread = std::thread::Builder::new().name("rocks-reclaim".to_owned()).spawn(move || {
             worker.run();
         });
@@ -146,6 +169,17 @@ struct Worker {
     written: Arc<Written>,
     stopped: Receiver<()>,
     interval: Duration,
+    under_load: Cell<NextSlice>,
+}
+
+/// The next compaction of deleted ranges under load.
+#[derive(Default)]
+struct NextSlice {
+    /// The number of intervals to wait, which keeps the compactions at `REST_BYTES` per interval.
+    rest: u64,
+    /// The range deletions to compact, and a sequence number that is not below any of theirs.
+    ranges: Vec<(Cf, Span)>,
+    sequence: u64,
 }
 
 /// Outcome of a pass.
@@ -286,27 +320,52 @@ impl Worker {
     fn wait_for_views(&self, sequence: u64) -> Option<()> {
         loop {
             self.wait_until_idle()?;
-            let oldest = self.compactor.number(Cf::Default, "rocksdb.oldest-snapshot-sequence");
-            if oldest >= sequence || self.compactor.number(Cf::Default, properties::NUM_SNAPSHOTS) == 0 {
+            if !self.has_view_before(sequence) {
                 return Some(());
             }
         }
+    }
+
+    fn has_view_before(&self, sequence: u64) -> bool {
+        self.compactor.number(Cf::Default, "rocksdb.oldest-snapshot-sequence") < sequence
+            && self.compactor.number(Cf::Default, properties::NUM_SNAPSHOTS) > 0
     }
 
     /// Waits for an interval in which little is written, and at whose end RocksDB does not compact.
     fn wait_until_idle(&self) -> Option<()> {
-        loop {
-            let before = self.written.bytes.load(Ordering::Relaxed);
-            self.pause()?;
-            let is_idle = self.written.bytes.load(Ordering::Relaxed) - before < IDLE_BYTES_MAX;
-            if is_idle && self.compactor.number(Cf::Default, properties::NUM_RUNNING_COMPACTIONS) == 0 {
-                return Some(());
-            }
-        }
+        while self.pause()? || self.compactor.number(Cf::Default, properties::NUM_RUNNING_COMPACTIONS) > 0 {}
+        Some(())
     }
 
-    fn pause(&self) -> Option<()> {
-        (self.stopped.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout)).then_some(())
+    /// Waits for one interval, and then does the work that is due under load. Returns true if the store was busy.
+    fn pause(&self) -> Option<bool> {
+        let before = self.written.bytes.load(Ordering::Relaxed);
+        (self.stopped.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout)).then_some(())?;
+        let is_busy = self.written.bytes.load(Ordering::Relaxed) - before >= IDLE_BYTES_MAX;
+        if is_busy {
+            self.under_load.set(self.compact_under_load(self.under_load.take()));
+        }
+        FAMILIES.into_iter().for_each(|cf| self.compactor.adjust_blob_collection(cf, is_busy));
+        Some(is_busy)
+    }
+
+    /// Compacts one slice of tables in which a range deletion may hide large values, and plans the next compaction. New
+    /// range deletions wait until the planned ones are done, so that no range starves.
+    fn compact_under_load(&self, next: NextSlice) -> NextSlice {
+        let Some((cf, lowest)) = next.ranges.iter().min_by_key(|(_, span)| &span.first).cloned() else {
+            let mut ranges = self.written.ranges.lock().clone();
+            let with_blobs: Vec<_> = FAMILIES.into_iter().filter(|cf| self.compactor.may_hide_blobs(*cf)).collect();
+            ranges.retain(|(cf, _)| with_blobs.contains(cf));
+            let sequence = self.compactor.db.latest_sequence_number();
+            return NextSlice { rest: next.rest.saturating_sub(1), ranges, sequence };
+        };
+        let is_behind = || Cf::ALL.into_iter().any(|cf| self.compactor.write_pressure(cf).percent > 0);
+        if next.rest > 0 || self.has_view_before(next.sequence) || is_behind() {
+            return NextSlice { rest: next.rest.saturating_sub(1), ..next };
+        }
+        let Some((slice, bytes)) = self.compactor.compact_slice_at(cf, &lowest.first) else { return next };
+        let rest = bytes.max(PASS_BYTES) / REST_BYTES;
+        NextSlice { rest, ranges: self.written.forget(next.ranges, cf, &slice), sequence: next.sequence }
     }
 
     fn deletions(&self) -> u64 {

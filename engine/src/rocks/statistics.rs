@@ -56,14 +56,13 @@ impl RocksEngine {
     /// # Errors
     /// None in practice; RocksDB's interface allows for one.
     pub fn cf_statistics(&self, cf: Cf) -> Result<CfStatistics> {
-        let level0_files = self.text_property(cf, properties::num_files_at_level(0).as_str())?;
         Ok(CfStatistics {
             table_bytes: self.property(cf, properties::LIVE_SST_FILES_SIZE)?,
             blob_bytes: self.property(cf, "rocksdb.live-blob-file-size")?,
             write_buffer_bytes: self.property(cf, properties::CUR_SIZE_ALL_MEM_TABLES)?,
             keys_estimate: self.property(cf, properties::ESTIMATE_NUM_KEYS)?,
             compaction_pending_bytes: self.property(cf, properties::ESTIMATE_PENDING_COMPACTION_BYTES)?,
-            level0_files: level0_files.and_then(|text| text.parse().ok()).unwrap_or_default(),
+            level0_files: self.compactor().level0_files(cf),
         })
     }
 

@@ -1,8 +1,10 @@
 //! Disk space of deleted data comes back: by itself while the store is idle, and at once on request. Small files are
 //! merged. What was not deleted stays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_engine::{Cf, Engine, KeyRange, ReadView, RocksEngine, RocksOptions, WriteBatch};
@@ -215,4 +217,80 @@ fn the_large_values_of_a_cleared_range_are_reclaimed() {
     engine.clear_range(KeyRange::new(&1u32.to_be_bytes(), &[])).unwrap();
     engine.reclaim_when_idle(INTERVAL).unwrap();
     Loaded { engine, directory, cf: Cf::Default, keys: 80, model }.wait_for_space("cleared");
+}
+
+/// An engine with 8 MiB of large values, written in random order, whose reclaimer never finds it idle.
+fn with_busy_reclaimer(test: impl FnOnce(&mut Loaded)) {
+    let mut loaded = Loaded::new(Cf::Default, 100_000, &mut fastrand::Rng::with_seed(4));
+    loaded.engine.flush().unwrap();
+    let (engine, is_done) = (loaded.engine.clone(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        // Locks stay in memory, so this load leads to no flush and no compaction of values.
+        scope.spawn(|| {
+            let mut batch = WriteBatch::new();
+            batch.put(Cf::Lock, b"busy", &[0; 300 << 10]);
+            batch.delete(Cf::Lock, b"busy");
+            batch.put(Cf::Write, b"busy", b"");
+            while !is_done.load(Ordering::Relaxed) {
+                engine.write(&batch, false).unwrap();
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        engine.reclaim_when_idle(Duration::from_millis(200)).unwrap();
+        let result = std::panic::catch_unwind(AssertUnwindSafe(|| test(&mut loaded)));
+        is_done.store(true, Ordering::Relaxed);
+        result.unwrap();
+    });
+}
+
+#[test]
+fn a_busy_engine_returns_the_space_of_large_values_in_a_deleted_range() {
+    with_busy_reclaimer(|loaded| {
+        loaded.delete(Deletion::Ranges);
+        let began = Instant::now();
+        while loaded.engine.cf_statistics(Cf::Default).unwrap().blob_bytes > LOAD_BYTES as u64 / 4 {
+            assert!(began.elapsed() < Duration::from_secs(120), "the blob files stay");
+            std::thread::sleep(INTERVAL);
+        }
+        loaded.check();
+    });
+}
+
+#[test]
+fn compactions_copy_no_large_value_while_none_is_dead() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    let blob_files = || {
+        let paths = std::fs::read_dir(directory.path()).unwrap().flatten().map(|file| file.path());
+        BTreeSet::from_iter(paths.filter(|path| path.extension().is_some_and(|it| it == "blob")))
+    };
+    let mut written = BTreeSet::new();
+    for flush in 0..8u8 {
+        let mut batch = WriteBatch::new();
+        // The tables overlap, so that a compaction must merge them.
+        [0, 255].into_iter().for_each(|first| batch.put(Cf::Default, &[first, flush], &[flush; 5_000]));
+        engine.write(&batch, false).unwrap();
+        engine.flush().unwrap();
+        written.extend(blob_files());
+        while engine.cf_statistics(Cf::Default).unwrap().level0_files >= 4 {
+            std::thread::sleep(INTERVAL);
+        }
+    }
+    written.extend(blob_files());
+    assert_eq!(written.len(), 8, "one blob file for each flush: {written:?}");
+}
+
+#[test]
+fn clearing_a_range_keeps_the_key_that_directly_follows_its_last_key() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    let mut batch = WriteBatch::new();
+    batch.put(Cf::Raw, b"k", b"left");
+    batch.put(Cf::Raw, b"k\0", b"right");
+    engine.write(&batch, false).unwrap();
+    // RocksDB deletes whole files only below level 0.
+    engine.compact(Cf::Raw, KeyRange::ALL);
+    engine.clear_range(KeyRange::new(b"", b"k\0")).unwrap();
+    let values = [&b"k"[..], b"k\0"].map(|key| engine.get(Cf::Raw, key).unwrap());
+    assert_eq!(values, [None, Some("right".into())]);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
-use nokv_engine::{Engine, KeyRange};
+use nokv_engine::{Engine, KeyRange, WritePressure};
 use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_transport::{RegionId, StoreId};
 
@@ -190,6 +190,22 @@ impl<E: Engine> Raftstore<E> {
         let is_short =
             || self.shared.delegates.get(region.region_id()).is_ok_and(|delegate| delegate.is_short_of_room());
         disks.check_room(region, self.store_id(), disks.any() && is_short())
+    }
+
+    /// Records the write pressure of this store's engine. Outgoing Raft messages report it to the other stores.
+    pub fn note_write_pressure(&self, pressure: WritePressure) {
+        self.shared.delegates.pressures.set_own(self.store_id(), pressure);
+    }
+
+    /// The last value that [`Raftstore::note_write_pressure`] has recorded.
+    pub fn write_pressure(&self) -> WritePressure {
+        self.shared.delegates.pressures.own()
+    }
+
+    /// The store whose write pressure limits a region that this store leads, and that pressure in percent. `None` if
+    /// this store and a majority of the voters keep up.
+    pub fn write_bottleneck(&self, region: &Region) -> Option<(StoreId, u8)> {
+        self.shared.delegates.pressures.bottleneck(region, self.store_id())
     }
 
     /// Sets whether the store is isolated. An isolated store drops incoming Raft messages and rejects snapshots, so its

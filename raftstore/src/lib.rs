@@ -123,6 +123,7 @@ mod strays;
 mod take_over;
 pub mod time;
 mod waker;
+mod write_pressures;
 mod write_times;
 
 pub use bootstrap::{bootstrap, bootstrap_as, load_regions, succeed};

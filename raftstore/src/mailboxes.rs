@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nokv_engine::WritePressure;
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
@@ -63,6 +64,10 @@ impl Mailboxes {
     pub(crate) fn admit_snapshot(&self) -> Result<(), String> {
         if self.refuses_snapshots.load(Ordering::Relaxed) {
             return Err("placement has not accepted the store's disk yet".to_owned());
+        }
+        // A snapshot would add tables to level 0, and wait for the engine on the raft loop.
+        if self.delegates.pressures.own().percent == WritePressure::FULL {
+            return Err("flushes or compactions are behind on this store".to_owned());
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv_engine::{Engine, RaftLog};
+use nokv_engine::{Engine, RaftLog, WriteBatch};
 use nokv_transport::{Network, PeerId, Poller, RegionId, StoreId};
 
 use crate::apply::{Applier, ApplyDispatcher, resume, run_apply_loop};
@@ -158,8 +158,8 @@ fn delegates_of<E: Engine>(engine: &E, store: StoreId) -> Result<ReadDelegates, 
     Ok(delegates)
 }
 
-/// Applies the snapshots and clears the data that the records name, and discards all other imports. Returns the regions
-/// as they are then, and notes where their logs end.
+/// Applies the snapshots and clears the data that the records name, discards all other imports, and syncs. Returns the
+/// regions as they are then, and notes where their logs end.
 fn finish_what_was_begun<E: Engine>(
     engine: &E,
     log: &dyn RaftLog,
@@ -173,6 +173,8 @@ fn finish_what_was_begun<E: Engine>(
     for import in engine.imports()? {
         engine.discard_import(&import)?;
     }
+    // The peers will compact their logs up to the stored truncated indexes, which a killed process may not have synced.
+    engine.write(&WriteBatch::new(), true)?;
     Ok(regions)
 }
 

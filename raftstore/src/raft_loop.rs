@@ -106,7 +106,7 @@ impl<E: Engine> RaftLoop<E> {
         let mut reports = self.apply.enqueue(&mut batch.apply_first)?;
         if !batch.log.is_empty() {
             let started = self.clock.now();
-            self.log.write(&batch.log, batch.sync)?;
+            self.log.write_presynced(&batch.log, batch.sync)?;
             let ended = self.clock.now();
             self.log_writes.add(started, ended);
             self.metrics.log_write(batch.sync).observe(ended.since(started).as_secs_f64());

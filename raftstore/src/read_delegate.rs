@@ -32,6 +32,7 @@ use crate::region_load::{LoadTotals, RegionLoad};
 use crate::region_size::{RegionSize, SizeGauge};
 use crate::safe_point::SafePoint;
 use crate::time::WallLead;
+use crate::write_pressures::WritePressures;
 use crate::{Clock, MonotonicTime, RegionError, RegionExt};
 
 /// The maximum number of adjacent regions that are added to an `EpochNotMatch` error.
@@ -357,6 +358,7 @@ pub struct ReadDelegates {
     cluster_version: ClusterVersion,
     digests: Digests,
     disks: Arc<LowDisks>,
+    pub(crate) pressures: Arc<WritePressures>,
     cached_bytes: CachedBytes,
     catch_up_bytes: CatchUpBytes,
     log_limit: AtomicU64,
@@ -392,6 +394,7 @@ impl ReadDelegates {
             cluster_version: ClusterVersion::default(),
             digests: Digests::default(),
             disks: Arc::default(),
+            pressures: Arc::default(),
             cached_bytes: CachedBytes::default(),
             catch_up_bytes: CatchUpBytes::default(),
             log_limit: AtomicU64::new(u64::MAX),

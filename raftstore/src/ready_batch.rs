@@ -18,7 +18,8 @@ pub struct ReadyBatch {
     /// Entries that are committed and already durable on this store. They may be applied before or during the log
     /// write.
     pub apply_first: Vec<ApplyTask>,
-    /// The log write, which covers all regions.
+    /// The log write, which covers all regions. It compacts only entries whose effects the apply loop has synced, so it
+    /// may be written with [`nokv_engine::RaftLog::write_presynced`].
     pub log: LogBatch,
     /// Whether the log write must be synced before the following fields are processed.
     pub sync: bool,

@@ -2,7 +2,7 @@
 //! and clearing data. An action runs after all earlier entries are written. If a crash interrupts an action that
 //! changes a replica, the next start repeats the action from the region record.
 
-use nokv_engine::failpoint::{self, DIGEST_AFTER_BATCH};
+use nokv_engine::failpoint::{self, COMPACT_LOG_BEFORE_SYNC, DIGEST_AFTER_BATCH};
 use nokv_engine::{Engine, KeyRange, LogBatch, LogOp, RaftLog, WriteBatch};
 use nokv_proto::metapb::Region;
 use nokv_transport::RegionId;
@@ -30,7 +30,7 @@ pub enum Action {
 
 impl ApplyContext {
     /// Writes the batch, notifies the waiters, runs the action, and returns the reports for the raft loop. The write is
-    /// not synced, because the entries can be replayed from the Raft log.
+    /// synced only if it allows the log to be compacted. Otherwise the entries can be replayed from the Raft log.
     ///
     /// # Errors
     /// If the disk fails or stored data is corrupt. If the batch cannot be written, no waiter is notified.
@@ -47,24 +47,25 @@ impl ApplyContext {
     /// # Errors
     /// If the disk fails.
     pub fn write<E: Engine>(&mut self, engine: &E) -> Result<(), StoreError> {
+        let sync = std::mem::take(&mut self.outcomes.hooks.needs_sync) && !failpoint::is_on(COMPACT_LOG_BEFORE_SYNC);
         if self.outcomes.hooks.digests.is_empty() {
-            return Ok(engine.write(&self.batch, false)?);
+            return Ok(engine.write(&self.batch, sync)?);
         }
         let (batch, mut start) = (self.batch.as_slice(), 0);
-        let mut write_up_to = |end: usize| {
+        let mut write_up_to = |end: usize, sync: bool| {
             let mut part = WriteBatch::new();
             part.append_encoded(batch.get(std::mem::replace(&mut start, end)..end).unwrap_or_default())?;
-            if part.is_empty() { Ok(()) } else { engine.write(&part, false) }
+            if part.is_empty() && !sync { Ok(()) } else { engine.write(&part, sync) }
         };
         for digest in self.outcomes.hooks.digests.drain(..) {
-            write_up_to(if failpoint::is_on(DIGEST_AFTER_BATCH) { batch.len() } else { digest.batch_bytes })?;
+            write_up_to(if failpoint::is_on(DIGEST_AFTER_BATCH) { batch.len() } else { digest.batch_bytes }, false)?;
             digest.queue(engine.view());
         }
-        Ok(write_up_to(batch.len())?)
+        Ok(write_up_to(batch.len(), sync)?)
     }
 
     /// Like [`ApplyContext::execute`], but never blocks. Returns the unchanged context as `Ok(Err(_))` if the write
-    /// would stall in the engine, or if the context has an action or a consistency check.
+    /// would stall in the engine or needs a sync, or if the context has an action or a consistency check.
     ///
     /// # Errors
     /// As [`ApplyContext::execute`].
@@ -73,7 +74,8 @@ impl ApplyContext {
         engine: &E,
         notifier: &dyn Notifier,
     ) -> Result<Result<Vec<StoreMessage>, ApplyContext>, StoreError> {
-        if self.action.is_some() || !self.outcomes.hooks.digests.is_empty() || !engine.try_write(&self.batch)? {
+        let hooks = &self.outcomes.hooks;
+        if self.action.is_some() || hooks.needs_sync || !hooks.digests.is_empty() || !engine.try_write(&self.batch)? {
             return Ok(Err(self));
         }
         self.written(engine, notifier).map(Ok)

@@ -140,6 +140,8 @@ pub(crate) struct BatchHooks {
     digests: Vec<DueDigest>,
     /// The observers that get the batch once it is written.
     observers: Option<Observers>,
+    /// The batch allows the log to be compacted, so it must be synced before it is reported.
+    needs_sync: bool,
 }
 
 impl ApplyContext {
@@ -151,6 +153,7 @@ impl ApplyContext {
             digest.batch_bytes += self.batch.encoded_bytes();
             self.outcomes.hooks.digests.push(digest);
         }
+        self.outcomes.hooks.needs_sync |= hooks.needs_sync;
         self.batch.append(&other.batch);
         self.outcomes.append(other.outcomes);
         self.applied.extend(other.applied);
@@ -284,6 +287,7 @@ impl Applier {
                 return Ok(());
             }
             let refused = replica.apply(entry, &self.safe_point, &mut context.batch, &mut changes)?;
+            context.outcomes.hooks.needs_sync |= replica.record.truncated_index > before.truncated_index;
             replica.apply_digest(entry, &self.digests, context);
             if begins_write(&entry.data) {
                 written_index = entry.index;

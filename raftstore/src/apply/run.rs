@@ -1,5 +1,5 @@
 //! The thread of an apply loop. The loop writes the effects of the queued tasks as one batch, and only then notifies
-//! the waiters and the raft loop. The write is not synced, because the entries can be replayed from the Raft log.
+//! the waiters and the raft loop. Most writes are not synced, because the entries can be replayed from the Raft log.
 
 use std::sync::atomic::Ordering;
 

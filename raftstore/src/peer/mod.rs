@@ -60,6 +60,7 @@ use crate::peer_context::PeerContext;
 use crate::read_delegate::{DelegateState, ReadDelegate, Role};
 use crate::records::ApplyRecord;
 use crate::region::Logged;
+use crate::write_pressures::WritePressures;
 use crate::{ClusterVersion, Config, MonotonicTime, RegionError, RegionExt, SafePoint, StoreError};
 
 use apply_progress::ApplyProgress;
@@ -117,6 +118,7 @@ pub struct Peer {
     marks: MarksTable,
     cluster_version: ClusterVersion,
     disks: Arc<LowDisks>,
+    pressures: Arc<WritePressures>,
     logger: slog::Logger,
 }
 
@@ -211,6 +213,7 @@ impl Peer {
             marks: context.delegates.marks().clone(),
             cluster_version: context.delegates.cluster_version().clone(),
             disks: context.delegates.disks().clone(),
+            pressures: context.delegates.pressures.clone(),
             logger,
         })
     }

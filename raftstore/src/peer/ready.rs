@@ -44,7 +44,11 @@ impl Peer {
         }
         self.raw.mut_store().compact_once_more(&mut batch.log);
         let owed = self.pay_commit(batch);
-        if self.apply.backlog_bytes() > self.config.apply_backlog_bytes_max || !self.raw.has_ready() {
+        if self.apply.backlog_bytes() > self.config.apply_backlog_bytes_max {
+            self.send_heartbeats(batch);
+            return Ok(());
+        }
+        if !self.raw.has_ready() {
             return Ok(());
         }
         let mut ready = self.raw.ready();
@@ -64,6 +68,19 @@ impl Peer {
         self.publish_lease();
         batch.readies.push((self.region_id(), ready));
         Ok(())
+    }
+
+    /// Sends heartbeats and their responses without taking the `Ready`, which would add entries to the apply backlog.
+    /// These messages depend only on the term. A leader whose followers could keep up without it sends no heartbeats,
+    /// so that they elect another leader if its engine stays stalled.
+    fn send_heartbeats(&mut self, batch: &mut ReadyBatch) {
+        let keep_up = self.other_voters().filter(|(_, store)| self.pressures.keeps_up(*store)).count();
+        let is_replaceable = self.leads() && keep_up > self.other_voters().count().div_ceil(2);
+        if self.written.term() == self.term() && !is_replaceable {
+            let kinds = [MessageType::MsgHeartbeat, MessageType::MsgHeartbeatResponse];
+            let heartbeats = self.raw.raft.msgs.extract_if(.., |it| kinds.contains(&it.get_msg_type())).collect();
+            self.post(heartbeats, batch, When::Last);
+        }
     }
 
     /// Advances Raft after the batch is persisted, and adds the messages and entries that depended on the write.

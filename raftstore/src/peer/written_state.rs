@@ -34,6 +34,10 @@ impl WrittenState {
         Self { term, vote, commit, has_split: false, first_change, last_change, held: Vec::new() }
     }
 
+    pub(super) fn term(&self) -> u64 {
+        self.term
+    }
+
     /// Whether `state` must be written along with these new entries. The commit index alone is not worth a write: it is
     /// learned again, and what was applied is known to be committed.
     ///

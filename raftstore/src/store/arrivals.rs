@@ -14,6 +14,10 @@ use crate::{MonotonicTime, StoreError};
 impl Store {
     pub(super) fn raft_message(&mut self, message: RaftMessage, now: MonotonicTime) -> Result<(), StoreError> {
         self.context.delegates.disks().heard(&message);
+        if let Some(from) = message.from_peer {
+            let percent = u8::try_from(message.nokv_write_pressure).unwrap_or(u8::MAX);
+            self.context.delegates.pressures.set(StoreId(from.store_id), percent);
+        }
         if is_store_message(&message) {
             self.store_spoke(&message);
             return Ok(());

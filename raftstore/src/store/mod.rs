@@ -227,6 +227,7 @@ impl Store {
 
     /// Reports that messages to `store` were lost, so that leaders switch their peers on that store to the probe state.
     pub fn unreachable(&mut self, store: StoreId) {
+        self.context.delegates.pressures.set_unreachable(store);
         self.peers.values_mut().for_each(|peer| peer.unreachable(store));
     }
 

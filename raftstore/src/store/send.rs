@@ -16,7 +16,9 @@ impl Store {
         }
         let (mut refused, mut unreachable, mut full) = (0, BTreeSet::new(), BTreeSet::new());
         let disk_usage = self.context.delegates.disks().usage(self.context.delegates.store());
+        let pressure = self.context.delegates.pressures.of(self.context.delegates.store());
         for (to, mut message) in messages.drain(..) {
+            message.nokv_write_pressure = pressure.into();
             message.set_disk_usage(disk_usage);
             let region = RegionId(message.region_id);
             let Err(why) = network.send(to, message) else { continue };

@@ -149,7 +149,7 @@ impl Node {
     /// The ready batch's log goes to disk.
     pub fn write(&mut self, batch: &ReadyBatch) -> Result<(), StoreError> {
         if !batch.log.is_empty() {
-            self.log.write(&batch.log, batch.sync)?;
+            self.log.write_presynced(&batch.log, batch.sync)?;
             self.counts.syncs += u64::from(batch.sync);
         }
         Ok(())

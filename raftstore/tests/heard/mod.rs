@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod log_cache;
+mod pressure;
 mod room;
 
 use std::time::Duration;

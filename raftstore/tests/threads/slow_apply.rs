@@ -1,13 +1,15 @@
-//! A follower whose engine stalls keeps a bounded backlog over all its regions, and catches up afterwards.
+//! A follower whose engine stalls keeps a bounded backlog over all its regions, and catches up afterwards. No raft loop
+//! waits for its engine to compact the log.
 //! Three stores with one raft loop each; the third never leads.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nokv_engine::{
-    Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RangeEstimate, Result, SharedRaftLog, WriteBatch,
+    Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RangeEstimate, Result, SeparateRaftLog, SharedRaftLog,
+    WriteBatch,
 };
 use nokv_raftstore::{Config, Proposal, RegionExt as _};
 use nokv_transport::RegionId;
@@ -18,15 +20,17 @@ use super::{RealClock, block_on, leader_of, start_on};
 /// Of the values in region 1. Those in region 2 are small.
 const VALUE_BYTES: usize = 64 << 10;
 
-/// An engine whose writes wait while its flag is set.
+/// An engine whose writes wait while its flag is set. It lists the threads that have synced it.
 #[derive(Clone, Debug)]
-struct Stalling(MemoryEngine, Arc<AtomicBool>);
+struct Stalling(MemoryEngine, Arc<AtomicBool>, Arc<Mutex<Vec<String>>>);
 
 impl Engine for Stalling {
     type View = MemoryView;
 
     fn write(&self, batch: &WriteBatch, sync: bool) -> Result<()> {
         wait_until("the end of the stall", || !self.1.load(Ordering::Relaxed));
+        let thread = std::thread::current().name().map(str::to_owned);
+        self.2.lock().expect("no test panics with the lock").extend(thread.filter(|_| sync));
         self.0.write(batch, sync)
     }
     fn try_write(&self, batch: &WriteBatch) -> Result<bool> {
@@ -77,7 +81,7 @@ fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
         }
         let engine = MemoryEngine::new();
         let log = Arc::new(SharedRaftLog::new(engine.clone()));
-        start_on((Stalling(engine, Arc::default()), log), store, &network, &clock, config)
+        start_on((Stalling(engine, Arc::default(), Arc::default()), log), store, &network, &clock, config)
     });
     let put = |id: u64, key: &[u8]| loop {
         let (store, region, term) = leader_of(&stores, id);
@@ -111,4 +115,37 @@ fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
     wait_until("the follower to catch up", || has(&[b'a', 16]) && (0..20).all(|number| has(&[b'z', number])));
     stores.iter().for_each(|(store, _)| store.stop());
     stores.into_iter().for_each(|(_, running)| running.join());
+}
+
+#[test]
+fn the_apply_loop_syncs_the_data_before_the_log_is_compacted() {
+    let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
+    let engines = [(); 3].map(|()| Stalling(MemoryEngine::new(), Arc::default(), Arc::default()));
+    let logs = engines.clone().map(|data| {
+        Arc::new(SeparateRaftLog::new(Stalling(MemoryEngine::new(), Arc::default(), Arc::default()), data))
+    });
+    let start = |(store, (engine, log)): (u64, (&Stalling, &Arc<SeparateRaftLog<Stalling>>))| {
+        let config = Config { seed: store, log_entries_slack: 4, ..Config::default() };
+        start_on((engine.clone(), log.clone()), store, &network, &clock, config)
+    };
+    let stores: Vec<_> = (1..).zip(engines.iter().zip(&logs)).map(start).collect();
+    let is_compacted = |log: &Arc<SeparateRaftLog<Stalling>>| {
+        nokv_engine::RaftLog::bounds(log.as_ref(), 1).expect("a sound disk").is_some_and(|(first, _)| first > 8)
+    };
+    while !logs.iter().all(is_compacted) {
+        let (store, region, term) = leader_of(&stores, 1);
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Raw, b"a", b"value");
+        let proposal = Proposal { region_id: RegionId(1), term, epoch: region.epoch(), batch, held: Box::new(()) };
+        // An election on a loaded machine may fail a write.
+        let _ = block_on(store.propose(proposal));
+        assert!(clock.0.elapsed() < Duration::from_secs(120), "the logs are not compacted");
+    }
+    stores.iter().for_each(|(store, _)| store.stop());
+    stores.into_iter().for_each(|(_, running)| running.join());
+    for engine in engines {
+        let threads = engine.2.lock().expect("no test panics with the lock");
+        let count = |prefix| threads.iter().filter(|name| name.starts_with(prefix)).count();
+        assert!(count("apply-") > 0 && count("raft-") == 0, "synced by {threads:?}");
+    }
 }

@@ -95,7 +95,7 @@ impl RaftTask {
             if let Some(slot) = self.world.slot(self.node.store) {
                 self.world.invariants.last_logs.note_removals(slot, &batch.log);
             }
-            self.node.log.write(&batch.log, batch.sync)?;
+            self.node.log.write_presynced(&batch.log, batch.sync)?;
             self.world.note(format_args!(
                 "store {} writes {} changes of its logs, synced: {}",
                 self.node.store,

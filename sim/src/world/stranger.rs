@@ -165,7 +165,7 @@ impl Stranger {
             let first = std::mem::take(&mut batch.apply_first);
             let reports = self.apply(first)?;
             if !batch.log.is_empty() {
-                self.log.write(&batch.log, batch.sync)?;
+                self.log.write_presynced(&batch.log, batch.sync)?;
             }
             self.parts.store.persisted(&mut batch);
             self.parts.store.send(self.door.as_ref(), &mut batch.last_messages);

@@ -28,6 +28,7 @@
 //! | `recover_placement.rs` | placement on a stopped node, after the loss of its majority |
 //! | `permissions.rs`, `auth_file.rs` | users and roles, from placement or from a file |
 //! | `disk_watch.rs` | a disk that is nearly full, and what is then refused |
+//! | `pressure_watch.rs` | how close the engine is to a write stall |
 //! | `cpu_load.rs`, `store_machine.rs` | how busy its threads and cores are; what heartbeats say of CPU and disk |
 //! | `diagnostics/` | what it reports to `nokv doctor` |
 //! | `memory/` | `--memory-limit` |
@@ -80,6 +81,7 @@ mod placement_args;
 mod placement_host;
 mod placement_role;
 mod ports;
+mod pressure_watch;
 mod quiet_raft;
 mod reclaim;
 pub(crate) mod recover_placement;

@@ -49,6 +49,7 @@ use super::permissions::Permissions;
 use super::placement_host::PlacementHost;
 use super::placement_role::{self as role, PlacementRole};
 use super::ports::{Ports, off_runtime};
+use super::pressure_watch::watch_pressure;
 use super::quiet_raft::raft_log;
 use super::reclaim::reclaim;
 use super::replica_check;
@@ -341,6 +342,7 @@ impl Startup {
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(parts.dashboard.clone().record());
         tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
+        tasks.spawn(watch_pressure(raftstore.clone(), log.clone()));
         let memory = MemoryWatch::new(extra.memory_limit_bytes);
         tasks.spawn(memory.clone().run(executor.clone(), log.clone()));
         options.tls.iter().for_each(|tls| tasks.spawn(keep_current(tls.clone(), log.clone())));

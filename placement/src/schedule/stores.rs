@@ -29,6 +29,11 @@ const COMPARED_MS: u64 = 60_000;
 const SILENT_MS: u64 = 3_500;
 /// A thread is saturated if it is busy for this share of the time.
 const SATURATED_PERCENT: u64 = 60;
+/// A store loses its leaders at this write pressure, in percent, if most other stores have less than `CALM_PERCENT`.
+/// The writes of the other leaders would otherwise keep its pressure full, and starve the regions that it leads. Its
+/// leaders may return once its own pressure is below `CALM_PERCENT`.
+const OVERLOADED_PERCENT: u32 = 90;
+const CALM_PERCENT: u32 = 25;
 /// A machine has spare CPU if this share of one core is idle.
 const SPARE_PERCENT: u64 = 75;
 /// The idle times of two machines are equal if they differ by less than this share of one core.
@@ -120,6 +125,8 @@ pub(super) struct Heartbeats {
     began_ms: u64,
     heard: BTreeMap<StoreId, (u64, StoreReport)>,
     slow: BTreeSet<StoreId>,
+    /// The stores whose write pressure is at least `CALM_PERCENT`, and whether that pressure costs them their leaders.
+    pressed: BTreeMap<StoreId, bool>,
     cpus: BTreeMap<StoreId, CpuReport>,
     /// The load of each store by its own count. The sum of its regions' flows drops for seconds after a split.
     loads: BTreeMap<StoreId, u64>,
@@ -127,7 +134,14 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     pub(super) fn new(began_ms: u64) -> Self {
-        Self { began_ms, heard: BTreeMap::new(), slow: BTreeSet::new(), cpus: BTreeMap::new(), loads: BTreeMap::new() }
+        Self {
+            began_ms,
+            heard: BTreeMap::new(),
+            slow: BTreeSet::new(),
+            pressed: BTreeMap::new(),
+            cpus: BTreeMap::new(),
+            loads: BTreeMap::new(),
+        }
     }
 
     pub(super) fn heartbeat_age_ms(&self, store: StoreId, now_ms: u64) -> u64 {
@@ -195,7 +209,7 @@ impl Heartbeats {
             report if report.stopping => Some(Unfit::Stopping),
             report if report.slow_score >= STALLED_SCORE => Some(Unfit::Stalled),
             report if report.is_full() && !failpoint::is_on(LEAD_ON_FULL_STORES) => Some(Unfit::Full),
-            _ => self.slow.contains(&store).then_some(Unfit::Slow),
+            _ => (self.slow.contains(&store) || self.pressed.get(&store) == Some(&true)).then_some(Unfit::Slow),
         }
     }
 
@@ -227,6 +241,17 @@ impl Scheduler {
             Some(cpu) => cpus.insert(store, cpu),
             None => cpus.remove(&store),
         };
+    }
+
+    /// Records the write pressure in a store's heartbeat, in percent.
+    pub fn on_store_pressure(&mut self, store: StoreId, percent: u32, now_ms: u64) {
+        let Heartbeats { heard, pressed, .. } = Arc::make_mut(&mut self.heartbeats);
+        let was_overloaded = pressed.remove(&store) == Some(true);
+        if percent >= CALM_PERCENT {
+            let others = heard.iter().filter(|(id, (at_ms, _))| **id != store && at_ms + COMPARED_MS > now_ms);
+            let is_alone = others.clone().filter(|(id, _)| !pressed.contains_key(id)).count() * 2 > others.count();
+            pressed.insert(store, is_alone && (was_overloaded || percent >= OVERLOADED_PERCENT));
+        }
     }
 
     /// Records the load of all replicas of a store, from its heartbeat.

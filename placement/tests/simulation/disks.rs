@@ -231,3 +231,20 @@ fn a_slow_store_leads_if_the_others_are_full() {
     cluster.tick();
     assert_eq!(cluster.leaders(3), 30);
 }
+
+#[test]
+fn leaders_leave_a_store_that_alone_cannot_keep_up_with_its_writes() {
+    let mut cluster = Cluster::balanced(3, 30, 1);
+    let mut leaders_of_first = |pressures: [u32; 3]| {
+        for _ in 0..40 {
+            let World { scheduler, now_ms, .. } = &mut cluster.world;
+            (1..).zip(pressures).for_each(|(id, percent)| scheduler.on_store_pressure(StoreId(id), percent, *now_ms));
+            cluster.tick();
+        }
+        cluster.leaders(1)
+    };
+    assert!(leaders_of_first([80, 80, 80]) > 0 && leaders_of_first([100, 80, 80]) > 0, "no store would do better");
+    assert!(leaders_of_first([80, 0, 0]) > 0);
+    assert_eq!([[100, 0, 0], [50, 0, 0]].map(&mut leaders_of_first), [0, 0]);
+    assert!(leaders_of_first([0, 0, 0]) > 0);
+}

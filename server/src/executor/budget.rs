@@ -81,7 +81,7 @@ impl<E: Engine> Executor<E> {
         self.budget.is_memory_short.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn check_memory(&self) -> Result<(), RegionError> {
+    pub(super) fn check_memory(&self) -> Result<(), RegionError> {
         if self.is_memory_short() { Err(memory_is_short()) } else { Ok(()) }
     }
 }

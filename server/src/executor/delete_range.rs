@@ -45,7 +45,7 @@ impl<E: Engine> Executor<E> {
     pub async fn delete_range(&self, context: &RequestContext, range: &DoomedRange) -> Result<(), ExecuteError> {
         let (DoomedRange { lower, upper, kind }, region_id) = (range, context.region_id);
         let first = (!lower.is_empty()).then_some(lower.as_ref());
-        self.admit_write(context, first, false, Access::Write).await?;
+        self.admit_write(context, first, None, Access::Write).await?;
         let latch = match failpoint::is_on(DELETE_RANGE_UNORDERED) {
             true => None,
             false => Some(self.latch_range(region_id, lower.clone(), upper.clone()).await?),

@@ -12,7 +12,7 @@ use nokv_percolator::{
     LockInfo, LockKind, MutationOp, Outcome, Prewrite, PrewriteOptions, PrewriteReply, Timestamp,
 };
 use nokv_proto::version::Feature;
-use nokv_raftstore::{Leadership, RequestContext};
+use nokv_raftstore::{Leadership, RegionId, RequestContext};
 
 use super::admission::RestoredKeys;
 use super::commit_order::{OracleRequest, PendingBound};
@@ -92,11 +92,8 @@ impl<E: Engine> Authorized<'_, E> {
         may_choose: bool,
     ) -> Result<PrewriteReply, Rejection> {
         let is_async = command.commit_by != CommitBy::OnePhase;
-        let (mut plan, mut wait) = (Choosing { command, terms, announced: None, is_ready: false }, None);
+        let (mut plan, mut wait) = (Choosing { command, terms, may_choose, announced: None, is_ready: false }, None);
         loop {
-            if may_choose {
-                plan.announced = self.commit_order.announce(context.region_id, &plan.command).await;
-            }
             let reply = match self.run(context, &mut plan).await {
                 Err(Rejection::Other(ExecuteError::ClockUnknown { region })) if is_async && self.awaits_standby() => {
                     return Err(Rejection::AsyncCommitUnavailable { region });
@@ -169,6 +166,7 @@ impl Plan for TwoPhase<'_> {
 struct Choosing<'a> {
     command: Prewrite,
     terms: &'a PrewriteTerms,
+    may_choose: bool,
     /// The in-memory locks; `None` if the prewrite must fall back to two-phase commit.
     announced: Option<InMemoryLockGuard>,
     /// True if the store may choose the commit timestamp: it has an upper bound on the reads of earlier leaders, and
@@ -181,6 +179,13 @@ impl Plan for Choosing<'_> {
 
     fn command(&self) -> &Prewrite {
         &self.command
+    }
+
+    /// Reads wait for in-memory locks, so the locks are taken only after flow control has let the write pass.
+    async fn admitted<E: Engine>(&mut self, executor: &Executor<E>, region: RegionId) {
+        if self.may_choose {
+            self.announced = executor.commit_order.announce(region, &self.command).await;
+        }
     }
 
     fn prepare<E: Engine>(&mut self, executor: &Executor<E>, leadership: Leadership) -> Option<OracleRequest> {

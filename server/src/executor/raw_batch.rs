@@ -10,7 +10,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 use super::admission::Access;
 use super::raw_space::{RawSpace, RawValue};
 use super::raw_ttl::schedule::RawEnding;
-use super::{ExecuteError, Executor, RawPair, RawRange};
+use super::{ExecuteError, Executor, RawPair, RawRange, Rejection};
 
 /// Keys that are read in one turn.
 const KEYS_PER_TURN: usize = 128;
@@ -101,10 +101,18 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         writes: &[RawWrite<'_>],
     ) -> Result<(), ExecuteError> {
+        self.admit_raw(context, writes).await?;
         self.raw_write_holding(context, space, writes, None).await
     }
 
-    /// The same, holding latches until it is applied.
+    /// Admits raw writes. This may wait for placement or for flow control, so the caller must hold no latch or slot.
+    pub(super) async fn admit_raw(&self, context: &RequestContext, writes: &[RawWrite<'_>]) -> Result<(), Rejection> {
+        let added = writes.iter().filter_map(|write| Some(write.key.len() + write.value?.len()));
+        let (keys, added_bytes) = (writes.iter().map(|write| write.key), added.reduce(usize::saturating_add));
+        self.admit_write(context, keys, added_bytes, Access::Write).await.map(drop)
+    }
+
+    /// Writes keys that have passed [`Executor::admit_raw`], and holds `latches` until the write is applied.
     pub(super) async fn raw_write_holding(
         &self,
         context: &RequestContext,
@@ -114,13 +122,12 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(), ExecuteError> {
         let slots = if latches.is_some() { Vec::new() } else { self.share_raw_slots(writes).await? };
         let keys = || writes.iter().map(|write| write.key);
-        let adds_data = writes.iter().any(|write| write.value.is_some());
-        let (mut admitted, mut permit) = self.admit_write(context, keys(), adds_data, Access::Write).await?;
+        let (mut admitted, mut permit) = self.admit_write(context, keys(), None, Access::Write).await?;
         let mut order = None;
         if space == RawSpace::Encoded {
             // No removal of ended keys that was decided before may come behind these.
             order = Some(self.raw_order(context).await?);
-            (admitted, permit) = self.admit_write(context, keys(), adds_data, Access::Write).await?;
+            (admitted, permit) = self.admit_write(context, keys(), None, Access::Write).await?;
             space.check(&admitted.region)?;
         }
         let (batch, ending) = self.raw_effects(context, space, writes);

@@ -26,7 +26,7 @@ impl<E: Engine> Executor<E> {
         write: RawWrite<'_>,
     ) -> Result<(bool, Option<Bytes>), ExecuteError> {
         let key = write.key;
-        self.admit_write(context, [key], write.value.is_some(), Access::Write).await?;
+        self.admit_raw(context, &[write]).await?;
         let pass = self.pass_ranges(context.region_id, |range| range.contains(key)).await?;
         let latches = self.latch(once(key)).await?;
         let slot = self.take_raw_slot(key).await?;
@@ -64,10 +64,8 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         writes: &[RawWrite<'_>],
     ) -> Result<(), ExecuteError> {
-        // Admission may wait for placement, which must not happen under the latches.
-        let keys = || writes.iter().map(|write| write.key);
-        self.admit_write(context, keys(), false, Access::Write).await?;
-        let latches = self.latch(keys()).await?;
+        self.admit_raw(context, writes).await?;
+        let latches = self.latch(writes.iter().map(|write| write.key)).await?;
         self.raw_write_holding(context, space, writes, Some(latches)).await
     }
 }

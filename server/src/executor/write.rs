@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use nokv_engine::failpoint::{self, ANSWER_BEFORE_PENDING_WRITES, RELEASE_LATCHES_EARLY};
 use nokv_engine::{Engine, ReadView};
 use nokv_percolator::{Holders, InMemoryLockGuard, Key, LatchGuard, Outcome, Timestamp};
-use nokv_raftstore::{Leadership, RegionError, RequestContext};
+use nokv_raftstore::{Leadership, RegionError, RegionId, RequestContext};
 
 use super::admission::{Access, AdmittedCommand, Permit, RestoredKeys};
 use super::commit_order::{LeaderTs, OracleRequest};
@@ -23,11 +23,17 @@ use crate::statistics::KeyKind;
 /// hot key could loop forever, because other writes may use up the new timestamps before it has its latches again.
 const ORACLE_CALLS_MAX: u32 = 8;
 
-/// How a command computes its write batch and its reply. The methods run under the command's latches, and cannot wait.
+/// How a command computes its write batch and its reply. `prepare` and `decide` run under the command's latches, and
+/// cannot wait.
 pub(super) trait Plan: Send {
     type Command: WriteCommand;
 
     fn command(&self) -> &Self::Command;
+
+    /// Runs after the command is admitted, and before it takes its latches.
+    fn admitted<E: Engine>(&mut self, _executor: &Executor<E>, _region: RegionId) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 
     /// Runs before `decide`, and returns a request if the command needs the oracle. The write sequence then releases
     /// the latches, calls the oracle, and starts again. If the oracle fails, `decide` runs without the response.
@@ -101,6 +107,7 @@ impl<E: Engine> Authorized<'_, E> {
     /// Runs a command through all steps of a write: admit, latch, take a read view, decide, propose, respond.
     pub(super) async fn run<P: Plan>(&self, context: &RequestContext, plan: &mut P) -> Result<ReplyOf<P>, Rejection> {
         let AdmittedCommand { charge, lost_keys } = self.admit_command(context, plan.command()).await?;
+        plan.admitted(self, context.region_id).await;
         let (latches, pass, basis) = self.latch_and_view(context, plan, lost_keys).await?;
         let Decision { outcome: Outcome { batch, reply }, held, chosen_ts } = self.decide(context, plan, &basis)?;
         let (command, progress) = (plan.command(), plan.command().progress(&basis.view, &reply));

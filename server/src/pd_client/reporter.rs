@@ -418,6 +418,11 @@ impl<E: Engine> Reporter<E> {
         if self.receipt.check.admit().is_err() {
             stats.slow_score = SCORE_STALLED;
         }
+        let pressure = self.admin.raftstore().write_pressure();
+        if pressure.percent > 0 {
+            stats.nokv_write_pressure = pressure.percent.into();
+            stats.nokv_write_pressure_cause = pressure.cause.name().to_owned();
+        }
         stats.cpu_usages = self.machine.cpu().map(cpu_usages::encode).unwrap_or_default();
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };

@@ -101,6 +101,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_transport_snapshots_sent_total", "Region snapshots sent."),
     ("nokv_transport_streams_broken_total", "Connections to another store that were lost."),
     ("nokv_transport_streams_stalled_total", "Connections to another store that were closed because they stalled."),
+    ("nokv_write_pressure_percent", "How far flushes or compactions are behind, by cause; 100 = writes are rejected."),
     ("nokv_writes_limited_total", "Writes rejected by --max-writes-per-key."),
     ("nokv_writes_under_way", "Writes in progress."),
     ("nokv_writes_under_way_bytes", "Bytes of the writes in progress."),

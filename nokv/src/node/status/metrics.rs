@@ -7,7 +7,7 @@ use std::fmt::Display;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use nokv_engine::{Cf, Engine as _, ReadCache, RocksEngine};
+use nokv_engine::{Cf, Engine as _, PressureCause, ReadCache, RocksEngine, WritePressure};
 use nokv_raftstore::{RegionStatus, Role};
 use prometheus::{Encoder as _, TextEncoder};
 
@@ -30,6 +30,7 @@ pub(super) async fn metrics(State(pages): State<Pages<RocksEngine>>) -> Response
     figures.cluster(pages.placement.as_ref());
     figures.network(&pages);
     figures.connections(&pages);
+    figures.write_pressure(pages.executor.raftstore().write_pressure());
     if let Err(error) = figures.rocks(pages.executor.raftstore().engine()) {
         return refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string());
     }
@@ -117,6 +118,13 @@ impl Figures {
             let spoken = if is_encrypted { "yes" } else { "no" };
             let count = open.get(&(port, is_encrypted)).copied().unwrap_or_default();
             self.add("connections", &[("port", port.to_owned()), ("tls", spoken.to_owned())], count as u64);
+        }
+    }
+
+    fn write_pressure(&mut self, pressure: WritePressure) {
+        for cause in PressureCause::ALL {
+            let percent = if *cause == pressure.cause { pressure.percent } else { 0 };
+            self.add("write_pressure_percent", &[("cause", cause.name().to_owned())], percent);
         }
     }
 

@@ -18,6 +18,7 @@ mod restored_keys;
 mod rules;
 mod standby;
 mod steps;
+mod throttle;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub(super) struct Admission {
     disk_check: Arc<DiskCheck>,
     history: Arc<history::KnownHistory>,
     standby: Arc<standby::KnownRole>,
+    throttle: Arc<throttle::Throttle>,
 }
 
 /// The permission to propose to a region, under the term and the epoch that admission has checked.
@@ -66,7 +68,12 @@ pub(super) struct AdmittedCommand {
 impl Admission {
     pub(super) fn new(has_placement: bool) -> Self {
         let history = Arc::new(history::KnownHistory::new(has_placement));
-        Self { disk_check: Arc::new(DiskCheck::new(has_placement)), history, standby: Arc::default() }
+        Self {
+            disk_check: Arc::new(DiskCheck::new(has_placement)),
+            history,
+            standby: Arc::default(),
+            throttle: Arc::default(),
+        }
     }
 
     /// Collects the state of a region whose replication role is `mark`. Takes no mutex in the common case: the region
@@ -116,9 +123,9 @@ impl<E: Engine> Executor<E> {
         Ok(admitted)
     }
 
-    /// Admits a client's write: a transactional command, a raw write or a range deletion. With `adds_data`, also checks
-    /// for free disk space and memory. Garbage collection, restores and replication do not call this function; they are
-    /// checked against `rules.rs` when they take their read view.
+    /// Admits a client's write: a transactional command, a raw write or a range deletion. A write that adds data passes
+    /// `added_bytes` once, and may wait for flow control. Garbage collection, restores and replication do not call this
+    /// function; they are checked against `rules.rs` when they take their read view.
     ///
     /// Add a check that applies to all writes here, or in `rules.rs` if it depends on the region's state. Note that:
     /// - a request may be admitted more than once;
@@ -128,13 +135,12 @@ impl<E: Engine> Executor<E> {
         &self,
         context: &RequestContext,
         keys: impl IntoIterator<Item = &'k [u8]>,
-        adds_data: bool,
+        added_bytes: Option<usize>,
         access: Access,
     ) -> Result<(LeaderRegion, Permit), Rejection> {
         let admitted = self.admit(context, keys)?;
-        if adds_data {
-            self.raftstore.check_room(&admitted.region, context)?;
-            self.check_memory()?;
+        if let Some(bytes) = added_bytes {
+            self.admit_data(&admitted.region, context, bytes).await?;
         }
         let state = self.state_before_view(context, access).await?;
         let permit =
@@ -149,8 +155,9 @@ impl<E: Engine> Executor<E> {
         command: &impl WriteCommand,
     ) -> Result<AdmittedCommand, Rejection> {
         let (keys, access) = (command.keys().map(Key::as_encoded), Access::Command { locks_for: command.locks_for() });
-        let (_, permit) = self.admit_write(context, keys, command.adds_data(), access).await?;
-        let charge = self.budget.charge(command.bytes())?;
+        let bytes = command.bytes();
+        let (_, permit) = self.admit_write(context, keys, command.adds_data().then_some(bytes), access).await?;
+        let charge = self.budget.charge(bytes)?;
         // Check whether the cluster has lost data since the transaction began. The check calls placement, so it is
         // skipped if `start_ts` is less than a second old and this store has led the region since then.
         let is_recent =

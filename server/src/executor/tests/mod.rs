@@ -7,6 +7,7 @@ mod commit_order;
 mod counted;
 mod delete_range;
 mod destroy_range;
+mod flow_control;
 mod full_disk;
 mod gc;
 mod held_commits;

@@ -50,6 +50,8 @@ impl<E: Engine> Placement<E> {
                 leader.scheduler.on_store(id, report, now_ms);
                 leader.scheduler.on_store_cpu(id, crate::pd_client::cpu_usages::decode(&stats.cpu_usages));
                 leader.scheduler.on_store_flow(id, flow);
+                leader.scheduler.on_store_pressure(id, stats.nokv_write_pressure, now_ms);
+                self.inner.health.lock().on_pressure(id, stats.nokv_write_pressure, stats.nokv_write_pressure_cause);
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
                 self.inner.health.lock().on_stray_regions(id, stats.nokv_stray_regions);

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nokv_engine::WritePressure;
 use nokv_placement::regions::RegionMap;
 use nokv_placement::schedule::{Condition, Scheduler};
 use nokv_proto::nokvpb::Problem;
@@ -28,6 +29,9 @@ pub(crate) const DISCONNECTED_MS: u64 = 3_500;
 const EARLIER_DISCONNECTED_MS: u64 = 6_500;
 /// Time for which probes must fail before a store is unreachable, in milliseconds.
 const UNREACHABLE_MS: u64 = 3_000;
+
+/// The write pressure, in percent, from which the status reports a store. Lower pressures allow over 8 MiB/s.
+const THROTTLING_PERCENT: u32 = 50;
 
 /// What is wrong with a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,6 +112,8 @@ pub(crate) struct StoreHealth {
     inconsistent: BTreeMap<StoreId, Vec<u64>>,
     /// By store: the merged regions whose replicas there find no store that knows of the merge.
     stray: BTreeMap<StoreId, Vec<u64>>,
+    /// The write pressure of each store that is throttling, and its cause.
+    throttling: BTreeMap<StoreId, (u32, String)>,
     /// Whether they have the safe point.
     pub(crate) delivery: Delivery,
     /// For the planted bug `KEEP_SOLVED_PROBLEMS`.
@@ -166,6 +172,23 @@ impl StoreHealth {
         let cause = format!("store {store} keeps a replica of the merged region {region}, which blocks its key range");
         let remedy = format!("start any node that is down; if that does not help, replace store {store}");
         Some(Problem::warning("stores", cause, remedy))
+    }
+
+    /// Records the write pressure in a store's heartbeat.
+    pub(crate) fn on_pressure(&mut self, store: StoreId, percent: u32, cause: String) {
+        if percent >= THROTTLING_PERCENT {
+            self.throttling.insert(store, (percent, cause));
+        } else {
+            self.throttling.remove(&store);
+        }
+    }
+
+    /// The problem of a store whose engine cannot keep up with its writes.
+    pub(crate) fn throttling_problem(&self, store: StoreId) -> Option<Problem> {
+        let (percent, cause) = self.throttling.get(&store)?;
+        let action = if *percent >= WritePressure::FULL.into() { "rejecting" } else { "throttling" };
+        let cause = format!("store {store} is {action} writes: its write pressure is {percent} % ({cause})");
+        Some(Problem::warning("stores", cause, "check its disk and CPU, reduce the write load, or add nodes"))
     }
 
     /// Records that `store` has answered a probe.

@@ -83,6 +83,9 @@ pub(super) fn problems(
             let cause = format!("store {id} is slow: a sync of its Raft log takes {sync_ms} ms or more");
             problems.push(Problem::warning("stores", cause, "check its disk; it is given no leaders meanwhile"));
         }
+        if matches!(condition, StoreCondition::Up | StoreCondition::Lagging) {
+            problems.extend(health.throttling_problem(id));
+        }
         if is_all_served && condition != StoreCondition::Tombstone {
             problems.extend(health.stray_problem(id, state.regions()));
         }

@@ -49,7 +49,7 @@ pub struct ReadCacheOptions {
     pub newest_bytes: usize,
     /// Memory for gaps, in bytes. Default 4 MiB.
     pub gaps_bytes: usize,
-    /// A range without live keys (a [`Gap`]) is cached only if crossing it took at least this many cursor steps. Default 16.
+    /// A [`Gap`] is cached only if crossing it took at least this many cursor steps. Default 16.
     pub gap_steps_min: u64,
 }
 

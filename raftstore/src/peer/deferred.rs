@@ -36,6 +36,16 @@ pub(super) struct Deferred {
     /// raft-rs holds an empty append that a read waits for. A proposal would add entries to that append, and the append
     /// could then be deferred. So proposals wait for the next iteration.
     pub(super) has_commit_broadcast: bool,
+    has_held_proposals: bool,
+}
+
+impl Deferred {
+    /// Whether proposals wait in this iteration, for a commit broadcast. They never wait twice in a row, so that a
+    /// stream of follower reads cannot starve the writes.
+    pub(super) fn holds_proposals(&mut self) -> bool {
+        self.has_held_proposals = std::mem::take(&mut self.has_commit_broadcast) && !self.has_held_proposals;
+        self.has_held_proposals
+    }
 }
 
 impl Peer {

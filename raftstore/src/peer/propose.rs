@@ -97,7 +97,7 @@ impl Peer {
     /// Passes the queued proposals to Raft, as entries of about the target size. Call `observe` first, which fails the
     /// queued proposals if this peer has lost its leadership. Otherwise, raft-rs would forward them to the new leader.
     pub(super) fn flush_proposals(&mut self, now: MonotonicTime, deferral: &mut Deferral) {
-        if std::mem::take(&mut self.deferred.has_commit_broadcast) || !self.has_due_proposals() {
+        if self.deferred.holds_proposals() || !self.has_due_proposals() {
             return;
         }
         let before = self.raw.raft.raft_log.last_index();

@@ -137,3 +137,24 @@ fn a_broadcast_commit_is_applied_within_a_round_trip_despite_deferral() {
         }
     }
 }
+
+#[test]
+fn commit_broadcasts_to_a_hung_follower_do_not_starve_writes() {
+    let mut cluster = Cluster::new(3, &[], Config::default());
+    let leader = cluster.elect(1);
+    cluster.run(Duration::from_millis(410));
+    cluster.node(leader % 3 + 1).held = true;
+    let _first = cluster.node(leader).put(1, b"a", b"value");
+    cluster.run(Duration::from_millis(10));
+    let node = cluster.node(leader);
+    let _second = node.put(1, b"b", b"value");
+    let before = node.status(1).last_index;
+    for _ in 0..2 {
+        node.send(StoreMessage::BroadcastCommit(RegionId(1)));
+        node.take_in().expect("a sound disk");
+        let mut batch = node.collect().expect("a sound disk");
+        node.write(&batch).expect("a sound disk");
+        node.finish(&mut batch);
+    }
+    assert_eq!(node.status(1).last_index, before + 1);
+}

@@ -47,9 +47,9 @@ impl WritePressures {
         if self.any.load(Ordering::Relaxed) { self.get(store).unwrap_or(0) } else { 0 }
     }
 
-    /// True if `store` is reachable and has no pressure.
+    /// True if `store` is reachable and accepts writes.
     pub(crate) fn keeps_up(&self, store: StoreId) -> bool {
-        !self.any.load(Ordering::Relaxed) || self.get(store) == Some(0)
+        !self.any.load(Ordering::Relaxed) || self.get(store).is_some_and(|percent| percent < WritePressure::FULL)
     }
 
     /// The store that limits the writes of `region`, and its pressure; `None` if that pressure is 0. It is the leader

@@ -9,7 +9,8 @@ use super::compact::{Blobs, Compactor, GAIN_BYTES_MIN, MOVE_BYTES_MAX, ROOM_SHAR
 use super::tables::{Span, room_needed, slices};
 use crate::Cf;
 
-/// Garbage collection runs if at least one part in this many is dead. It then copies at most four bytes to free one.
+/// Garbage collection runs if at least one part in this many is dead. It copies the oldest files first, even if the
+/// dead values are in newer files.
 const DEAD_SHARE: u64 = 5;
 /// One compaction may copy one part in this many of the live values, if that is more than `MOVE_BYTES_MAX`.
 const MOVE_SHARE: u64 = 16;

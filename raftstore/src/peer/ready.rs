@@ -10,6 +10,7 @@ use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use raft::{Ready, Storage as _};
 
 use super::Peer;
+use super::members::is_joint;
 use super::parts::in_parts;
 use super::step::is_continuous;
 use crate::apply::{ApplyTask, CommittedEntries};
@@ -75,7 +76,8 @@ impl Peer {
     /// so that they elect another leader if its engine stays stalled.
     fn send_heartbeats(&mut self, batch: &mut ReadyBatch) {
         let keep_up = self.other_voters().filter(|(_, store)| self.pressures.keeps_up(*store)).count();
-        let is_replaceable = self.leads() && keep_up > self.other_voters().count().div_ceil(2);
+        let has_quorum = keep_up > self.other_voters().count().div_ceil(2);
+        let is_replaceable = self.leads() && (has_quorum || is_joint(&self.region));
         if self.written.term() == self.term() && !is_replaceable {
             let kinds = [MessageType::MsgHeartbeat, MessageType::MsgHeartbeatResponse];
             let heartbeats = self.raw.raft.msgs.extract_if(.., |it| kinds.contains(&it.get_msg_type())).collect();

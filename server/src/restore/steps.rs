@@ -308,7 +308,7 @@ impl<E: Engine> RestoreSteps<E> {
             records::put(record, position, &mut batch);
             let next = placed.get(number + 1).map(|next| next.position.len() + next.record.value.len());
             if next.is_none_or(|next| batch.encoded_bytes() + next > self.batch_bytes) {
-                self.executor.admit_background_data(part.region, &part.context, batch.encoded_bytes()).await?;
+                self.executor.admit_restored_data(part.region, &part.context, batch.encoded_bytes()).await?;
                 self.propose(part, marks::Step::Write, std::mem::take(&mut batch)).await?;
             }
         }

@@ -324,7 +324,7 @@ impl<E: Engine> Run<'_, E> {
             let (now, later) = changes.split_at(fitting.count().max(1).min(changes.len()));
             if now.iter().any(|change| !change.delete) {
                 let bytes = now.iter().map(|change| change.key.len() + change.value.len()).sum();
-                self.executor.admit_background_data(&self.view.region, &self.context, bytes).await?;
+                self.executor.admit_data(&self.view.region, &self.context, bytes).await?;
             }
             let mut records = 0;
             let ops = |safe_point| {

@@ -21,13 +21,15 @@ const BYTES_PER_SECOND_MAX: f64 = (256 << 20) as f64;
 const HALVED_EVERY_PERCENT: f64 = 10.0;
 /// What a write adds besides its keys and values: timestamps, a commit record, and RocksDB's own overhead.
 const OVERHEAD_BYTES: usize = 64;
-/// A write that would have to wait longer is rejected.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// A client's write that would have to wait longer is rejected. The wait must stay well below the clients' timeouts.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The same for a restore. It is shorter, so that clients go first.
+const RESTORE_WAIT_MAX: Duration = Duration::from_millis(100);
 /// A shorter wait is left to a later write, because timers are no finer.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MS: u64 = 200;
-/// The attempts of a background write, with a backoff between them.
-const BACKGROUND_ATTEMPTS: usize = 150;
+/// The attempts of a restore's batch, with a backoff between them.
+const RESTORE_ATTEMPTS: usize = 100;
 
 /// A leaky bucket for each store that limits a region of this leader. A region whose stores keep up waits for none.
 #[derive(Debug, Default)]
@@ -39,13 +41,13 @@ pub(super) struct Throttle {
 impl Throttle {
     /// Adds a write to the bucket of `store`, and returns the time until the earlier writes have drained. Returns
     /// `None`, and adds nothing, if the write must be rejected.
-    fn reserve(&self, (store, percent): (StoreId, u8), bytes: usize) -> Option<Duration> {
+    fn reserve(&self, (store, percent): (StoreId, u8), bytes: usize, wait_max: Duration) -> Option<Duration> {
         let rate = BYTES_PER_SECOND_MAX * (-f64::from(percent) / HALVED_EVERY_PERCENT).exp2();
         let (mut buckets, now) = (self.buckets.lock(), Instant::now());
         let (level, at) = buckets.entry(store).or_insert((0.0, now));
         (*level, *at) = ((*level - rate * now.duration_since(*at).as_secs_f64()).max(0.0), now);
         let wait = Duration::from_secs_f64(*level / rate);
-        (percent < WritePressure::FULL && wait <= WAIT_MAX).then(|| {
+        (percent < WritePressure::FULL && wait <= wait_max).then(|| {
             *level += (bytes + OVERHEAD_BYTES) as f64;
             wait
         })
@@ -55,7 +57,7 @@ impl Throttle {
 impl<E: Engine> Executor<E> {
     /// Admits `bytes` of new data to a region that this store leads: checks disk space and memory, and waits for flow
     /// control. Commits, rollbacks and deletions do not call this function.
-    pub(in crate::executor) async fn admit_data(
+    pub(crate) async fn admit_data(
         &self,
         region: &Region,
         context: &RequestContext,
@@ -63,8 +65,31 @@ impl<E: Engine> Executor<E> {
     ) -> Result<(), RegionError> {
         self.raftstore.check_room(region, context)?;
         self.check_memory()?;
+        self.throttle(region, bytes, WAIT_MAX).await
+    }
+
+    /// Like [`Executor::admit_data`], but yields to clients, and retries for 20 seconds while flow control rejects the
+    /// batch. A step of a restore writes many batches, and would start again with its first batch after an error.
+    pub(crate) async fn admit_restored_data(
+        &self,
+        region: &Region,
+        context: &RequestContext,
+        bytes: usize,
+    ) -> Result<(), RegionError> {
+        self.raftstore.check_room(region, context)?;
+        self.check_memory()?;
+        for _ in 1..RESTORE_ATTEMPTS {
+            if self.throttle(region, bytes, RESTORE_WAIT_MAX).await.is_ok() {
+                return Ok(());
+            }
+            sleep(Duration::from_millis(BACKOFF_MS)).await;
+        }
+        self.throttle(region, bytes, WAIT_MAX).await
+    }
+
+    async fn throttle(&self, region: &Region, bytes: usize, wait_max: Duration) -> Result<(), RegionError> {
         let Some(bottleneck @ (store, _)) = self.raftstore.write_bottleneck(region) else { return Ok(()) };
-        let Some(wait) = self.admission.throttle.reserve(bottleneck, bytes) else {
+        let Some(wait) = self.admission.throttle.reserve(bottleneck, bytes, wait_max) else {
             let reason = format!("flushes or compactions are behind on store {store}");
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: BACKOFF_MS });
         };
@@ -73,24 +98,6 @@ impl<E: Engine> Executor<E> {
             Box::pin(sleep(wait)).await;
         }
         Ok(())
-    }
-
-    /// Like [`Executor::admit_data`], but retries for 30 seconds while flow control rejects the write. A step of a
-    /// restore or of replication writes several batches, and would start again with its first batch after an error.
-    pub(crate) async fn admit_background_data(
-        &self,
-        region: &Region,
-        context: &RequestContext,
-        bytes: usize,
-    ) -> Result<(), RegionError> {
-        for _ in 1..BACKGROUND_ATTEMPTS {
-            match self.admit_data(region, context, bytes).await {
-                Err(RegionError::ServerIsBusy { .. }) if !self.is_memory_short() => {}
-                result => return result,
-            }
-            sleep(Duration::from_millis(BACKOFF_MS)).await;
-        }
-        self.admit_data(region, context, bytes).await
     }
 }
 
@@ -104,7 +111,7 @@ mod tests {
     async fn kib_per_second(percent: u8) -> u64 {
         let (throttle, began, mut kib) = (Throttle::default(), Instant::now(), 0);
         while began.elapsed() < Duration::from_secs(10) {
-            sleep(throttle.reserve((ONE, percent), 64 << 10).unwrap()).await;
+            sleep(throttle.reserve((ONE, percent), 64 << 10, WAIT_MAX).unwrap()).await;
             kib += 64;
         }
         kib / 10
@@ -121,9 +128,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_large_write_delays_later_writes_only_while_the_pressure_lasts() {
         let throttle = Throttle::default();
-        assert_eq!(throttle.reserve((ONE, 90), 8 << 20), Some(Duration::ZERO));
-        assert_eq!(throttle.reserve((ONE, 90), 1), None, "it would wait for 16 s");
-        assert_eq!(throttle.reserve((StoreId(2), 90), 1), Some(Duration::ZERO), "another store has its own bucket");
-        assert!(throttle.reserve((ONE, 10), 1).unwrap() < Duration::from_millis(100));
+        assert_eq!(throttle.reserve((ONE, 90), 8 << 20, WAIT_MAX), Some(Duration::ZERO));
+        assert_eq!(throttle.reserve((ONE, 90), 1, WAIT_MAX), None, "it would wait for 16 s");
+        assert_eq!(
+            throttle.reserve((StoreId(2), 90), 1, WAIT_MAX),
+            Some(Duration::ZERO),
+            "another store has its own bucket"
+        );
+        assert!(throttle.reserve((ONE, 10), 1, WAIT_MAX).unwrap() < Duration::from_millis(100));
     }
 }

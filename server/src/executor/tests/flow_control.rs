@@ -46,7 +46,7 @@ async fn a_delayed_one_phase_write_blocks_no_read_of_its_key() {
     let region = rig.raftstore.region(RegionId(1)).unwrap().state.region.clone();
     tokio::time::pause();
     press(&rig, 90);
-    executor.admit_data(&region, &at, 256 << 10).await.unwrap();
+    executor.admit_data(&region, &at, 128 << 10).await.unwrap();
     let one_phase = Prewrite { commit_by: CommitBy::OnePhase, ..prewrite(&["a"], 20) };
     let mut write = Box::pin(executor.prewrite(&at, one_phase, Timestamp::MAX));
     assert!(write.as_mut().now_or_never().is_none());
@@ -58,14 +58,14 @@ async fn a_delayed_one_phase_write_blocks_no_read_of_its_key() {
 }
 
 #[tokio::test]
-async fn background_writes_wait_where_a_client_is_rejected() {
+async fn a_restore_waits_where_a_client_is_rejected() {
     let rig = Rig::start(ExecutorOptions::default()).await;
     let region = rig.raftstore.region(RegionId(1)).unwrap().state.region.clone();
     tokio::time::pause();
     press(&rig, 90);
     let began = tokio::time::Instant::now();
     for _ in 0..4 {
-        rig.executor.admit_background_data(&region, &context(1), 1 << 20).await.unwrap();
+        rig.executor.admit_restored_data(&region, &context(1), 1 << 20).await.unwrap();
     }
     assert_eq!(began.elapsed().as_secs(), 6, "3 MiB at 512 KiB/s");
     assert!(rig.executor.admit_data(&region, &context(1), 1).await.is_err());

@@ -2,7 +2,7 @@
 //! One that is not found any more means that the simulator has become blind to its kind.
 #![cfg(feature = "failpoints")]
 
-use nokv_engine::failpoint::STANDBY_ACCEPTS_OLD_TRANSACTIONS;
+use nokv_engine::failpoint::{REPEAT_BLIND_WRITES, STANDBY_ACCEPTS_OLD_TRANSACTIONS};
 use nokv_replication::failpoints::SWITCH_WITHOUT_CATCHING_UP;
 use nokv_sim::mutations::{MUTATIONS, Mutation, find};
 
@@ -25,8 +25,8 @@ fn a_search_for_no_mistake_fails() {
 
 in_parts!(mistakes_are_found: a b c d e f g h i j k l);
 fn mistakes_are_found(part: Part) {
-    // These need a change of roles at the right moment, and they lose acknowledged writes.
-    let rare = [SWITCH_WITHOUT_CATCHING_UP, STANDBY_ACCEPTS_OLD_TRANSACTIONS];
+    // These need a change of roles or a lost response at the right time, and they lose or repeat acknowledged writes.
+    let rare = [SWITCH_WITHOUT_CATCHING_UP, STANDBY_ACCEPTS_OLD_TRANSACTIONS, REPEAT_BLIND_WRITES];
     let is_checked = |mutation: &&Mutation| mutation.within_seeds <= SOON || rare.contains(&mutation.name);
     part.of(MUTATIONS.iter().filter(is_checked)).for_each(assert_found);
 }

@@ -146,25 +146,26 @@ def markdown(heading: str, rows: list[Row], skipped: list[str], limits: list[Fig
     return "\n".join(out + table("what | per second | CPU µs each", lines))
 
 
+def label(left: float, top: float, anchor: str, words: str) -> str:
+    return f'<text x="{left}" y="{top}" text-anchor="{anchor}">{escape(words)}</text>'
+
+
 def chart(rows: list[Row]) -> str:
     """A bar for each row, from parity to its gain, on a logarithmic scale from 1/8 to 16."""
 
     def x(gain: float) -> float:
         return round(380 + 50 * min(max(math.log2(gain) if gain > 0 else -3, -3), 4), 1)
 
-    def text(left: float, top: int, anchor: str, words: str) -> str:
-        return f'<text x="{left}" y="{top}" text-anchor="{anchor}">{escape(words)}</text>'
-
     end = 56 + 24 * len(rows)
     marks = " Solid mark: floor. Dotted mark: aim. Red: missed." if any(row.floor or row.aim for row in rows) else ""
     out = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {end + 30}" style="font: 13px sans-serif">',
         '<rect width="100%" height="100%" fill="white"/>',
-        text(430, 22, "middle", f"How many times better NoKV is.{marks}"),
+        label(430, 22, "middle", f"How many times better NoKV is.{marks}"),
     ]
     for gain in (0.125, 0.25, 0.5, 1, 2, 4, 8, 16):
         out.append(f'<path d="M{x(gain)} 40V{end}" stroke="{"#555" if gain == 1 else "#ddd"}"/>')
-        out.append(text(x(gain), end + 18, "middle", f"{gain:g}" if gain >= 1 else f"1/{1 / gain:g}"))
+        out.append(label(x(gain), end + 18, "middle", f"{gain:g}" if gain >= 1 else f"1/{1 / gain:g}"))
     for top, row in zip(range(48, end, 24), rows, strict=False):
         gain = row.gain(row.ratio())
         colour = "#4477aa" if row.verdict() in ("aim", "floor", "-") else "#cc3311"
@@ -174,8 +175,8 @@ def chart(rows: list[Row]) -> str:
                 mark = f'd="M{x(row.gain_at(bound))} {top - 2}v20" stroke-dasharray="{dashes}"'
                 out.append(f'<path {mark} stroke="black" stroke-width="2"/>')
         name = row.name if row.measure == "throughput" else f"{row.name} ({row.measure})"
-        out.append(text(220, top + 13, "end", name))
-        out += [text(630, top + 13, "end", f"{gain:.2f}"), text(645, top + 13, "start", row.against)]
+        out.append(label(220, top + 13, "end", name))
+        out += [label(630, top + 13, "end", f"{gain:.2f}"), label(645, top + 13, "start", row.against)]
     return "\n".join([*out, "</svg>", ""])
 
 

@@ -1,4 +1,4 @@
-# Starting and stopping the servers that bench/vs_etcd.sh compares: several systems at a time, each under a name, on
+# Starting and stopping the servers that the benchmarks compare: several systems at a time, each under a name, on
 # empty directories and with its own defaults. Data is in $WORKDIR/data, what a process says in $WORKDIR/logs.
 #
 # The caller sources nodes.sh first and sets WORKDIR (an absolute path).
@@ -87,7 +87,7 @@ servers_share_space() {
     awk '$4 ~ /^[0-9]+$/ && !seen[$4]++ { leaders++ } END { exit leaders != 3 }'
 }
 
-# servers_etcd NAME BINARY ROUND_TRIP_MS leader|all: three members; its clients connect to the leader, or to all.
+# servers_etcd NAME BINARY ROUND_TRIP_MS leader|all [FLAG…]: three members; clients connect to the leader, or to all.
 servers_etcd() {
   local id cluster="" clients=()
   servers_connect "$1" "$3"
@@ -99,7 +99,7 @@ servers_etcd() {
     servers_spawn "$1" "$id" "$2" --name "$id" --data-dir "$WORKDIR/data/$1-$id" --initial-cluster "$cluster" \
       --listen-client-urls "http://${clients[id - 1]}" --advertise-client-urls "http://${clients[id - 1]}" \
       --listen-peer-urls "http://127.0.0.1:${LISTEN[id - 1]}" \
-      --initial-advertise-peer-urls "http://127.0.0.1:${ADVERTISE[id - 1]}"
+      --initial-advertise-peer-urls "http://127.0.0.1:${ADVERTISE[id - 1]}" "${@:5}"
   done
   servers_await "$1" servers_etcd_leader "${clients[@]}" >"$WORKDIR/data/$1.leader"
   SERVER_ADDRESS[$1]=$(<"$WORKDIR/data/$1.leader")

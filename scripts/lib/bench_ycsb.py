@@ -35,13 +35,15 @@ def connection(driver: str, address: str) -> list[str]:
 
 
 @contextmanager
-def running(command: list[str], seconds_max: int) -> Iterator[Iterable[str]]:
-    """The lines of a program, which is killed at the end of the block or of the time."""
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, errors="replace") as process:
+def running(
+    command: list[str], seconds_max: int, stderr: int | None = None
+) -> Iterator[tuple[subprocess.Popen[str], Iterable[str]]]:
+    """A program and its lines. It is killed at the end of the block or of the time."""
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=stderr, text=True, errors="replace") as process:
         timer = threading.Timer(seconds_max, process.kill)
         try:
             timer.start()
-            yield process.stdout or []
+            yield process, process.stdout or []
         finally:
             timer.cancel()
             process.kill()
@@ -67,7 +69,7 @@ def next_summary(lines: Iterable[str]) -> dict[str, float]:
 
 def load(program: str, target: list[str], records: int) -> None:
     """All records must be there: the TiKV driver counts a read or an update of a missing one as a success."""
-    with running([program, "load", *target, *properties({"recordcount": records})], LOAD_SECONDS_MAX) as lines:
+    with running([program, "load", *target, *properties({"recordcount": records})], LOAD_SECONDS_MAX) as (_, lines):
         skip_to("Run finished", lines)
         if (stored := next_summary(lines)["operations"]) != records:
             raise SystemExit(f"go-ycsb stored only {stored:.0f} of {records} records")
@@ -82,7 +84,7 @@ def mix(workload: str, records: int) -> list[str]:
 def turn(program: str, flags: list[str], pids: list[int], warmup: int, seconds: int) -> dict[str, float]:
     """go-ycsb has no time limit, so a turn ends at its first periodic summary."""
     timing = ["--interval", str(seconds), *properties({"warmuptime": warmup, "operationcount": 10**12})]
-    with running([program, "run", *flags, *timing], START_SECONDS_MAX + warmup + seconds) as lines:
+    with running([program, "run", *flags, *timing], START_SECONDS_MAX + warmup + seconds) as (_, lines):
         skip_to("*****", lines)
         time.sleep(warmup)
         before = sum(map(cpu_seconds, pids))

@@ -63,8 +63,8 @@ impl CommitLevels {
         Self { shape: Shape::SMALLEST, calls_to_skip: 0 }
     }
 
-    /// Gives `db` the shape that suits its newest records.
-    pub(super) fn adjust(&mut self, db: &DB) {
+    /// Gives `db` the shape that suits its newest records. With `is_grown`, `growth.rs` has set the size of tables.
+    pub(super) fn adjust(&mut self, db: &DB, is_grown: bool) {
         if self.calls_to_skip > 0 {
             self.calls_to_skip -= 1;
             return;
@@ -75,11 +75,9 @@ impl CommitLevels {
         let Some(shape) = Shape::of(tables.collect()).filter(|shape| *shape != self.shape) else { return };
         let [level, table, merged] =
             [shape.level_bytes, shape.table_bytes(), shape.merged_tables()].map(|number| number.to_string());
-        let options = [
-            ("max_bytes_for_level_base", level.as_str()),
-            ("target_file_size_base", table.as_str()),
-            ("level0_file_num_compaction_trigger", merged.as_str()),
-        ];
+        let mut options =
+            vec![("max_bytes_for_level_base", level.as_str()), ("level0_file_num_compaction_trigger", merged.as_str())];
+        options.extend((!is_grown).then_some(("target_file_size_base", table.as_str())));
         // It fails if the file `OPTIONS` cannot be written, which is never read. The options are in effect by then.
         let _ = db.set_options_cf(family, &options);
         self.shape = shape;

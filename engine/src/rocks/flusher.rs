@@ -1,6 +1,6 @@
 //! A thread that flushes write buffers which keep old write-ahead logs on disk. RocksDB blocks a flush request for as
 //! long as it would stall writers, even one that does not wait for the flush itself: no place for a writer.
-//! It also adjusts the levels of commit records, which writes a file.
+//! It also adjusts the sizes of levels, tables and write buffers, which writes a file.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rocksdb::{DB, ErrorKind, FlushOptions};
 
-use super::commit_levels::CommitLevels;
+use super::growth::Growth;
 use crate::Cf;
 
 /// Interval between attempts at a flush that is refused because writes are stalled.
@@ -27,10 +27,10 @@ impl Flusher {
     ///
     /// # Errors
     /// If the system cannot start a thread.
-    pub(super) fn start(db: Arc<DB>, levels: CommitLevels) -> std::io::Result<Self> {
+    pub(super) fn start(db: Arc<DB>, growth: Growth) -> std::io::Result<Self> {
         let (sender, asked) = sync_channel(1);
         let thread =
-            std::thread::Builder::new().name("rocks-flush".to_owned()).spawn(move || run(&db, &asked, levels))?;
+            std::thread::Builder::new().name("rocks-flush".to_owned()).spawn(move || run(&db, &asked, growth))?;
         Ok(Self { asked: Some(sender), thread: Some(thread) })
     }
 
@@ -53,11 +53,11 @@ impl Drop for Flusher {
     }
 }
 
-fn run(db: &DB, asked: &Receiver<()>, mut levels: CommitLevels) {
+fn run(db: &DB, asked: &Receiver<()>, mut growth: Growth) {
     let mut options = FlushOptions::default();
     options.set_wait(false);
     while asked.recv().is_ok() {
-        levels.adjust(db);
+        growth.adjust(db);
         let families: Vec<_> = [Cf::Lock, Cf::Raft].iter().filter_map(|cf| db.cf_handle(cf.name())).collect();
         // Any other error is met by the next write.
         while db.flush_cfs_opt(&families, &options).is_err_and(|error| error.kind() == ErrorKind::TryAgain) {

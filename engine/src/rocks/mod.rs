@@ -12,7 +12,7 @@
 //! | --- | --- |
 //! | `engine.rs` | the handle on an open database |
 //! | `options.rs`, `families.rs` | what can be set, and the same in RocksDB's terms |
-//! | `commit_levels.rs` | sizes of levels that follow the size of commit records |
+//! | `growth.rs`, `commit_levels.rs` | sizes of tables, write buffers and levels, which follow the data |
 //! | `open.rs` | opening, or saying why not |
 //! | `synced.rs`, `inspect.rs` | the watermark; the checks for lost data that come before an opening |
 //! | `verify.rs` | reading everything, to find damaged tables and blob files |
@@ -47,6 +47,7 @@ mod engine;
 mod error;
 mod families;
 mod flusher;
+mod growth;
 mod import;
 mod inspect;
 mod kept_iterator;

@@ -14,9 +14,9 @@ use parking_lot::{Mutex, RwLock};
 use rocksdb::{Cache, DB, ErrorKind, WriteOptions};
 
 use super::block_cache::READ_CACHE_SHARE;
-use super::commit_levels::CommitLevels;
 use super::engine::{RocksEngine, Shared};
 use super::flusher::Flusher;
+use super::growth::Growth;
 use super::inspect::{Inspection, is_wal};
 use super::options::RocksOptions;
 use super::short_disk::{options_without_room, sync_logs};
@@ -222,11 +222,11 @@ impl RocksEngine {
             _ => DB::open_cf_descriptors(&database_options, &location.directory, descriptors),
         };
         let db = Arc::new(db.map_err(explain)?);
-        let mut levels = CommitLevels::new();
+        let mut growth = Growth::new(options);
         if access == Access::Write {
-            levels.adjust(&db);
+            growth.adjust(&db);
         }
-        let flusher = Flusher::start(db.clone(), levels)
+        let flusher = Flusher::start(db.clone(), growth)
             .map_err(|error| location.refuse(format!("failed to start a thread: {error}")))?;
 
         let unsynced = WriteOptions::default();

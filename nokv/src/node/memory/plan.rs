@@ -13,6 +13,8 @@ const MIB: usize = 1 << 20;
 /// Below this, the largest request does not fit beside the caches.
 const LIMIT_MIB_MIN: usize = 256;
 const BLOCK_CACHE_PERCENT: usize = 40;
+/// Without a limit, the block cache gets this fraction of the machine's memory, so that three nodes fit on a machine.
+const UNLIMITED_CACHE_DIVISOR: u64 = 8;
 const WRITE_BUFFERS_PERCENT: usize = 15;
 const RESPONSES_PERCENT: usize = 10;
 /// Of each queue, and of each pool of the gateway.
@@ -37,11 +39,11 @@ pub(in crate::node) struct MemoryArgs {
     #[arg(long, value_name = "auto|MIB", value_parser = parse_limit)]
     memory_limit: Option<Limit>,
     /// Size of the RocksDB block cache in MiB; accounts for most of a store's memory [default: 40% of --memory-limit,
-    /// else 256]
+    /// else 1/8 of the machine's memory and at least 256]
     #[arg(long, value_name = "MIB")]
     block_cache_mib: Option<u32>,
-    /// Size of a RocksDB write buffer in MiB; each column family has up to four [default: 1/80 of --memory-limit and at
-    /// most 64, else 16]
+    /// Size of a RocksDB write buffer in MiB; each column family has up to four, which grow once it holds 16 GiB
+    /// [default: 1/80 of --memory-limit and at most 64, else 16]
     #[arg(long, value_name = "MIB")]
     write_buffer_mib: Option<u32>,
     /// Memory for responses that are being built or sent, in MiB; reads wait when it is exhausted [default: 10% of
@@ -83,7 +85,12 @@ impl MemoryArgs {
     /// # Errors
     /// The limit is unknown or too small, or the other flags do not fit into it.
     pub(in crate::node) fn apply(&self, options: &mut NodeOptions) -> Result<(), String> {
-        let limit = self.limit(Path::new("/"))?;
+        self.apply_on(Path::new("/"), options)
+    }
+
+    /// The same on the machine whose `/proc` and `/sys` are under `root`.
+    fn apply_on(&self, root: &Path, options: &mut NodeOptions) -> Result<(), String> {
+        let limit = self.limit(root)?;
         let of_limit = |percent| limit.map(|limit| share(limit, percent));
         let rocks = &mut options.rocks;
         if let Some(total) = of_limit(WRITE_BUFFERS_PERCENT) {
@@ -92,7 +99,9 @@ impl MemoryArgs {
         }
         rocks.write_buffer_bytes = self.write_buffer_mib.map_or(rocks.write_buffer_bytes, mib);
         let cache = self.block_cache_mib.map(mib).or(of_limit(BLOCK_CACHE_PERCENT));
-        rocks.block_cache_bytes = cache.unwrap_or(rocks.block_cache_bytes);
+        let of_machine = available_bytes(root).map_or(0, |bytes| bytes / UNLIMITED_CACHE_DIVISOR);
+        let of_machine = mib(u32::try_from(of_machine >> 20).unwrap_or(0));
+        rocks.block_cache_bytes = cache.unwrap_or(rocks.block_cache_bytes.max(of_machine));
         let responses = self.response_memory_mib.map(mib).or(of_limit(RESPONSES_PERCENT)).unwrap_or(256 * MIB);
         let response_max = self.response_max_mib.map(mib).or(of_limit(RESPONSES_PERCENT));
         let response_max = response_max.unwrap_or(responses.saturating_mul(2));
@@ -160,8 +169,13 @@ mod tests {
 
     /// In MiB: block cache, all write buffers, one write buffer, one response, pending writes.
     fn sizes(flags: &str) -> Result<[usize; 5], String> {
+        sizes_on(1, flags)
+    }
+
+    fn sizes_on(machine_gib: u64, flags: &str) -> Result<[usize; 5], String> {
         let mut options = NodeOptions::new(StoreId(1), "", "");
-        parse(flags)?.apply(&mut options)?;
+        let meminfo = format!("MemTotal: {} kB\n", machine_gib << 20);
+        parse(flags)?.apply_on(machine(&[("proc/meminfo", &meminfo)]).path(), &mut options)?;
         let NodeOptions { rocks, executor, .. } = options;
         let (all, one) = (rocks.write_buffers_total_bytes, rocks.write_buffer_bytes);
         Ok([rocks.block_cache_bytes, all, one, executor.answer_bytes_max, executor.write_bytes_max].map(|it| it / MIB))
@@ -175,6 +189,13 @@ mod tests {
         assert_eq!(sizes("--memory-limit 512"), Ok([204, 76, 6, 51, 25]));
         assert_eq!(sizes("--memory-limit 16384"), Ok([6_553, 2_457, 64, 1_638, 256]));
         assert_eq!(sizes("--memory-limit 512 --block-cache-mib 9 --write-buffer-mib 2"), Ok([9, 76, 2, 51, 25]));
+    }
+
+    #[test]
+    fn without_flags_the_block_cache_follows_the_machine() {
+        let cache = |gib, flags| sizes_on(gib, flags).unwrap()[0];
+        assert_eq!([2, 8, 256].map(|gib| cache(gib, "")), [256, 1_024, 32_768]);
+        assert_eq!([cache(256, "--memory-limit 512"), cache(256, "--block-cache-mib 9")], [204, 9]);
     }
 
     #[test]

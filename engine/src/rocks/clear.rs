@@ -4,7 +4,7 @@
 //! files, but only while no view is alive: a view older than the deletion must go on seeing what they hold. In a
 //! column family with blob files they are left to compaction.
 
-use rocksdb::{FlushOptions, properties};
+use rocksdb::properties;
 
 use super::engine::RocksEngine;
 use super::error::from_rocks;
@@ -15,20 +15,15 @@ impl RocksEngine {
         self.shared.failure.check()?;
         let tables = self.tables_of_import(name)?;
         for range in clear {
-            for cf in self.clear(*range)? {
-                // Taking tables in stops all writing while a write buffer that overlaps them is flushed: done here, it
-                // stops nobody.
-                let flushed = self.shared.db.flush_cf_opt(self.shared.family(cf), &FlushOptions::default());
-                flushed.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
-            }
+            self.clear(*range)?;
         }
         self.take_in(name, &tables, clear)?;
         self.shared.load_locks()?;
         self.shared.sync_wal()
     }
 
-    /// Removes the keys of `range`; the column families that had some.
-    pub(super) fn clear(&self, range: KeyRange<'_>) -> Result<Vec<Cf>> {
+    /// Removes the keys of `range`.
+    pub(super) fn clear(&self, range: KeyRange<'_>) -> Result<()> {
         let mut batch = WriteBatch::new();
         let mut cleared = Vec::new();
         for cf in Cf::DATA {
@@ -38,7 +33,7 @@ impl RocksEngine {
             }
         }
         if cleared.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         self.write(&batch, false)?;
         // Before tables are taken in, so that no deletion of a lock comes behind theirs.
@@ -56,7 +51,7 @@ impl RocksEngine {
                 deleted.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }
         }
-        Ok(cleared.into_iter().map(|(cf, _)| cf).collect())
+        Ok(())
     }
 
     /// The last key of `cf` within `range`; `None` if there is none.

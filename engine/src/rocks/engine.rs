@@ -143,7 +143,7 @@ impl Engine for RocksEngine {
     }
 
     fn clear_range(&self, range: KeyRange<'_>) -> Result<()> {
-        self.clear(range).map(drop)
+        self.clear(range)
     }
 
     fn estimate(&self, range: KeyRange<'_>) -> Result<RangeEstimate> {

@@ -92,8 +92,6 @@ impl RocksEngine {
         // What an attempt before a crash left.
         remove(&links)?;
         fs::create_dir(&links).map_err(|error| disk(&error))?;
-        let mut options = IngestExternalFileOptions::default();
-        options.set_move_files(true);
         for cf in Cf::DATA {
             let prefix = format!("{}-", cf as u8);
             let mut paths = Vec::new();
@@ -103,18 +101,37 @@ impl RocksEngine {
                 paths.push(link);
             }
             if !paths.is_empty() {
-                // It takes a sequence number, as a write does.
-                let writer = self.shared.writer.lock();
-                let ingest = || self.shared.db.ingest_external_file_cf_opts(self.shared.family(cf), &options, paths);
-                let taken = self.shared.read_cache.replace(ranges, ingest);
-                taken.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
-                self.shared.publish(&writer);
+                let mut ingested = self.ingest_tables(cf, &paths, ranges, false);
+                if ingested.as_ref().is_err_and(|error| error.kind() == rocksdb::ErrorKind::InvalidArgument) {
+                    // A write buffer has deletions in the range. RocksDB would stop all writes while it flushes them.
+                    let flushed = self.shared.db.flush_cf(self.shared.family(cf));
+                    ingested = flushed.and_then(|()| self.ingest_tables(cf, &paths, ranges, true));
+                }
+                ingested.map_err(|error| self.shared.failure.remember(from_rocks(error)))?;
             }
         }
         if !tables.is_empty() {
             self.shared.note_ingestion()?;
         }
         remove(&links)
+    }
+
+    /// Stops writes for a few syncs, because an ingestion takes a sequence number as a write does.
+    fn ingest_tables(
+        &self,
+        cf: Cf,
+        paths: &[PathBuf],
+        ranges: &[KeyRange<'_>],
+        may_flush: bool,
+    ) -> std::result::Result<(), rocksdb::Error> {
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        options.set_allow_blocking_flush(may_flush);
+        let writer = self.shared.writer.lock();
+        let ingest = || self.shared.db.ingest_external_file_cf_opts(self.shared.family(cf), &options, paths.to_vec());
+        self.shared.read_cache.replace(ranges, ingest)?;
+        self.shared.publish(&writer);
+        Ok(())
     }
 }
 

@@ -24,6 +24,7 @@
 //! 19                                   the recovery number, and the stores that were lost
 //! 1a                                   the store's receipt, which `nokv-server` writes
 //! 1b                                   the address at which the store created its cluster, also by `nokv-server`
+//! 1c group:u64                         the size of a replica, also by `nokv-server`
 //! all others                           free
 //! ```
 //!

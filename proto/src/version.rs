@@ -97,6 +97,8 @@ features! {
     InlineValues = (0, 4, "storing longer values in commit records"),
     /// The field 9 of a lock record.
     CopiedTs = (0, 4, "recording in a lock how far its key was copied"),
+    /// A store's record `1c`.
+    RegionSizes = (0, 5, "storing the sizes of regions"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -61,7 +61,8 @@ impl ReadDelegates {
         self.reserve(region, (start, end), &[], true)
     }
 
-    /// The same for the snapshot of a peer that exists, where the replicas of `frozen` will be removed by then.
+    /// The same for the snapshot of a peer that exists, where the replicas of `frozen` will be removed by then. Their
+    /// ranges and the peer's current range are reserved too, because ingesting the snapshot clears them.
     pub(crate) fn admit_over(&self, region: RegionId, start: &Bytes, end: &Bytes, frozen: &[RegionId]) -> bool {
         self.reserve(region, (start, end), frozen, false)
     }
@@ -87,7 +88,9 @@ impl ReadDelegates {
         {
             return false;
         }
-        table.admissions.coming.insert(region, (start.clone(), end.clone()));
+        let replaced = frozen.iter().chain([&region]).filter_map(|id| table.delegates.get(id));
+        let reserved = replaced.fold((start.clone(), end.clone()), |range, it| span(range, &it.state().region));
+        table.admissions.coming.insert(region, reserved);
         true
     }
 
@@ -236,6 +239,12 @@ impl Admissions {
 
 fn as_range(range: &(Bytes, Bytes)) -> KeyRange<'_> {
     KeyRange::new(&range.0, &range.1)
+}
+
+/// The smallest range that contains both `start..end` and `region`.
+fn span((start, end): (Bytes, Bytes), region: &Region) -> (Bytes, Bytes) {
+    let is_open = end.is_empty() || region.end_key.is_empty();
+    (start.min(region.start_key.clone()), if is_open { Bytes::new() } else { end.max(region.end_key.clone()) })
 }
 
 /// Whether some key can lie in both.

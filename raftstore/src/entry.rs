@@ -2,6 +2,7 @@
 //! the kind and leaves room; an unknown kind stops the replica instead of being skipped.
 
 use bytes::{Buf, BufMut};
+use nokv_engine::{Cf, WriteOp, WriteOps};
 use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_proto::version::Feature;
 use prost::Message as _;
@@ -161,6 +162,12 @@ pub(crate) fn begins_instructed_write(data: &[u8]) -> bool {
 /// Whether an entry of this data writes data of the region.
 pub fn begins_write(data: &[u8]) -> bool {
     matches!(data.first(), Some(&(KIND_WRITE | KIND_INSTRUCTED_WRITE)))
+}
+
+/// Whether an entry of this data deletes a range of records other than locks.
+pub(crate) fn deletes_range(data: &[u8]) -> bool {
+    let ops = data.get(WRITE_HEADER_BYTES..).filter(|_| begins_write(data)).unwrap_or_default();
+    WriteOps::new(ops).map_while(Result::ok).any(|op| matches!(op, WriteOp::DeleteRange { cf, .. } if cf != Cf::Lock))
 }
 
 /// The data of a splitting entry.

@@ -227,6 +227,12 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.disks().is_low(self.store_id())
     }
 
+    /// Whether the disk of this store, or of a store that it exchanges Raft messages with, is nearly full.
+    #[doc(hidden)]
+    pub fn is_any_disk_low(&self) -> bool {
+        self.shared.delegates.disks().any()
+    }
+
     /// Records whether this store's disk is nearly full. Outgoing Raft messages report this to the other stores.
     pub fn note_disk(&self, is_low: bool) {
         self.shared.delegates.disks().note(self.store_id(), is_low);
@@ -410,6 +416,12 @@ impl<E: Engine> Raftstore<E> {
         {
             delegate.size().set(size);
         }
+    }
+
+    /// Returns true once after a split, a merge, a snapshot or a range deletion has made the region's size inexact.
+    #[doc(hidden)]
+    pub fn take_size_needs_count(&self, region: RegionId) -> bool {
+        self.shared.delegates.get(region).is_ok_and(|delegate| delegate.size().take_needs_count())
     }
 
     /// Calls `look` with the region's load statistics and sampled keys, which are used to choose split keys.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::message::{Mailbox, Refused, StoreMessage};
 use crate::read_delegate::ReadDelegates;
+use crate::region_size::RegionSize;
 use crate::store::Job;
 
 /// A sentinel that turns `StoreMessage::Cleared` into the signal "take your recovery jobs from `Mailboxes::jobs`". The
@@ -33,6 +34,9 @@ pub struct Mailboxes {
     early: Mutex<BTreeMap<RegionId, RaftMessage>>,
     /// The recovery jobs that wait to be taken by a loop, by loop index. See `JOBS_PENDING`.
     jobs: Mutex<BTreeMap<usize, Vec<Job>>>,
+    /// The size of each region's last received snapshot, until a snapshot of the region is ingested. The size is not a
+    /// field of `ArrivedSnapshot`, because other crates can build that struct.
+    pub(crate) snapshot_sizes: Mutex<BTreeMap<RegionId, RegionSize>>,
     /// If set, messages from other stores are dropped.
     pub(crate) is_isolated: AtomicBool,
     /// If set, incoming snapshots are rejected.
@@ -56,6 +60,7 @@ impl Mailboxes {
             by_loop,
             early: Mutex::default(),
             jobs: Mutex::default(),
+            snapshot_sizes: Mutex::default(),
             is_isolated: AtomicBool::new(false),
             refuses_snapshots: AtomicBool::new(false),
         }

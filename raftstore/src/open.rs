@@ -7,7 +7,7 @@ use std::sync::Arc;
 use nokv_engine::{Engine, RaftLog, WriteBatch};
 use nokv_transport::{Network, PeerId, Poller, RegionId, StoreId};
 
-use crate::apply::{Applier, ApplyDispatcher, resume, run_apply_loop};
+use crate::apply::{Applier, ApplyDispatcher, resume, run_apply_loop, run_snapshot_loop};
 use crate::bootstrap::load_regions;
 use crate::handle::Raftstore;
 use crate::ident::StoreIdent;
@@ -237,8 +237,11 @@ impl<E: Engine> OpenStore<E> {
                 log_writes: LogWrites::default(),
             };
             threads.push(spawn(format!("raft-{number}"), on_failure, move || raft_loop.run())?);
+            let ((queue, actions), data, reports) = (crossbeam_channel::unbounded(), engine.clone(), mailbox.clone());
+            let run = move || run_snapshot_loop(&data, &actions, &reports);
+            threads.push(spawn(format!("snapshot-{number}"), on_failure, run)?);
             let notifier = self.notifier.clone();
-            let run = move || run_apply_loop(&shared, &engine, &works, &mailbox, notifier.as_ref());
+            let run = move || run_apply_loop(&shared, &engine, &works, (&mailbox, &queue), notifier.as_ref());
             threads.push(spawn(format!("apply-{number}"), on_failure, run)?);
         }
         Ok(RunningStore { threads })

@@ -1,5 +1,5 @@
-//! The approximate size of a region, without reading it: what is applied is added up, and a count of the data corrects
-//! it. After a start, a split, a merge or a snapshot the size is unknown until then.
+//! The approximate size of a region, in uncompressed bytes. Applied writes are added to it, a split divides it, a merge
+//! sums it, and a count of the data corrects it. After a start, the size is unknown until it is set.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -25,6 +25,7 @@ pub struct SizeGauge {
     bytes: AtomicU64,
     records: AtomicU64,
     known: AtomicBool,
+    needs_count: AtomicBool,
 }
 
 impl SizeGauge {
@@ -48,9 +49,22 @@ impl SizeGauge {
         self.known.store(true, Ordering::Release);
     }
 
-    /// The region is another one now.
-    pub(crate) fn forget(&self) {
-        self.known.store(false, Ordering::Release);
+    /// Replaces the size after a change whose effect is not known exactly, and requests a count.
+    pub(crate) fn guess(&self, size: Option<RegionSize>) {
+        match size {
+            Some(size) => self.set(size),
+            None => self.known.store(false, Ordering::Release),
+        }
+        self.request_count();
+    }
+
+    pub(crate) fn request_count(&self) {
+        self.needs_count.store(true, Ordering::Release);
+    }
+
+    /// Returns true once after a count was requested.
+    pub(crate) fn take_needs_count(&self) -> bool {
+        self.needs_count.swap(false, Ordering::AcqRel)
     }
 }
 
@@ -66,7 +80,8 @@ mod tests {
         gauge.set(RegionSize { bytes: 100, records: 10 });
         gauge.add(RegionSize { bytes: 7, records: 1 });
         assert_eq!(gauge.get(), Some(RegionSize { bytes: 107, records: 11 }));
-        gauge.forget();
-        assert_eq!(gauge.get(), None);
+        assert!(!gauge.take_needs_count());
+        gauge.guess(None);
+        assert_eq!((gauge.get(), gauge.take_needs_count(), gauge.take_needs_count()), (None, true, false));
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_engine::WritePressure;
+use nokv_engine::failpoint::{self, KEEP_WRITE_PRESSURE};
 use nokv_proto::metapb::{PeerRole, Region};
 use nokv_transport::StoreId;
 use parking_lot::{Mutex, RwLock};
@@ -32,7 +33,7 @@ impl WritePressures {
 
     /// Records the pressure that `store` has reported.
     pub(crate) fn set(&self, store: StoreId, percent: u8) {
-        if percent > 0 || self.any.load(Ordering::Relaxed) {
+        if percent > 0 || (self.any.load(Ordering::Relaxed) && !failpoint::is_on(KEEP_WRITE_PRESSURE)) {
             self.replace(store, Some(percent));
         }
     }

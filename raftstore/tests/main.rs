@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `cluster/` | stores on one thread and on virtual time |
 //! | `clocks/`, `heard/`, `lives/`, `pipeline_full/` | tests on that cluster that are not scripts |
+//! | `ingestion.rs` | what waits for a snapshot, and what a snapshot waits for |
 //! | `log_growth.rs` | the size of all logs of a store |
 //! | `races.rs` | orders of events that random runs seldom reach |
 //! | `recovery.rs` | recovery after the loss of a majority |
@@ -21,6 +22,7 @@ mod clocks;
 mod cluster;
 mod deferred_followers;
 mod heard;
+mod ingestion;
 mod leaderships;
 mod lives;
 mod log_growth;

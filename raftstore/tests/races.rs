@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use nokv_engine::{PressureCause, WritePressure};
 use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::ApplyTask;
@@ -157,10 +158,10 @@ fn a_peer_is_elected_while_it_applies_a_snapshot() {
     assert_eq!(cluster.node(3).value(&[0]), Some(b"old".to_vec()));
 }
 
-/// Store 3 misses a merge. Its source gives way to the target's snapshot, which is then never restored.
-#[test]
-fn a_frozen_source_goes_when_its_target_is_removed() {
+/// Store 3 misses a merge, and is held when its source has given way to the target's snapshot.
+fn source_gives_way() -> Cluster {
     let mut cluster = cluster_split_at(&[b"m"]);
+    let _outcome = cluster.node(1).put(2, b"z", b"value");
     cluster.run(Duration::from_millis(50));
     cluster.crash(3, 0);
     let mut merged = cluster.node(1).merge(2, 1);
@@ -174,11 +175,36 @@ fn a_frozen_source_goes_when_its_target_is_removed() {
     cluster.start(3);
     cluster.node(3).held = true;
     let gives_way = (0..5_000).any(|_| {
-        run_stalling(&mut cluster, 1, &mut Vec::new(), |_| false).unwrap();
+        run_stalling(&mut cluster, 1, &mut Vec::new(), |_| false).expect("the store runs");
         cluster.node(3).parts.store.peers().any(|peer| peer.region_id() == RegionId(2) && peer.is_merging())
     });
     assert!(gives_way, "the snapshot claims the source");
+    cluster
+}
 
+/// The snapshot and the removal both wait for the engine, and are then due in the same iteration.
+#[test]
+fn a_frozen_source_that_learns_of_its_removal_does_not_clear_the_keys_of_its_target() {
+    let mut cluster = source_gives_way();
+    cluster.node(3).handle.note_write_pressure(WritePressure::new(100, PressureCause::Level0Files));
+    cluster.node(3).held = false;
+    cluster.run(Duration::from_millis(200));
+    let [from_peer, to_peer] = [1, 3].map(|store_id| Some(Peer { id: 20 + store_id, store_id, ..Peer::default() }));
+    let region_epoch = Some(RegionEpoch { conf_ver: 9, version: 1 });
+    let removed =
+        RaftMessage { region_id: 2, from_peer, to_peer, region_epoch, is_tombstone: true, ..Default::default() };
+    cluster.node(3).send(StoreMessage::Raft(removed));
+    cluster.run(Duration::from_millis(200));
+    cluster.node(3).handle.note_write_pressure(WritePressure::default());
+    cluster.run(Duration::from_secs(12));
+    assert!(cluster.node(3).find(2).is_none() && cluster.node(3).value(&[39]).is_some());
+    assert!(cluster.node(3).value(b"z").is_some());
+}
+
+/// The snapshot is never restored.
+#[test]
+fn a_frozen_source_goes_when_its_target_is_removed() {
+    let mut cluster = source_gives_way();
     let _outcome = cluster.node(1).change_members(1, vec![MemberChange::Remove(PeerId(13))], false);
     cluster.run(Duration::from_millis(200));
     cluster.node(3).held = false;

@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 161] = [
+pub const MUTATIONS: [Mutation; 163] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -54,6 +54,8 @@ pub const MUTATIONS: [Mutation; 161] = [
     mutation(failpoint::ANSWER_BEFORE_COMMIT, "raftstore: propose", 10),
     mutation(failpoint::COMPACT_LOG_BEFORE_SYNC, "raftstore: apply", 2_000),
     mutation(failpoint::APPLIED_INDEX_LATER, "raftstore: apply", 30),
+    mutation(failpoint::APPLY_BEFORE_INGESTION, "raftstore: apply", 40),
+    mutation(failpoint::KEEP_WRITE_PRESSURE, "raftstore: flow control", 200),
     mutation(failpoint::APPLY_OLD_EPOCH, "raftstore: apply", 600),
     mutation(failpoint::DIGEST_AFTER_BATCH, "raftstore: digests", 12),
     mutation(failpoint::REUSE_PARENTS_PEER_IDS, "splits_members*", 2_000),

@@ -1,6 +1,10 @@
 //! Writes an apply batch, and runs the engine operations that do not fit in a batch: generating and applying snapshots,
 //! and clearing data. An action runs after all earlier entries are written. If a crash interrupts an action that
 //! changes a replica, the next start repeats the action from the region record.
+//!
+//! Actions that ingest or delete files may run in the background, in order, while other regions apply entries. Nothing
+//! else touches their key ranges meanwhile: `admission.rs` reserves the ranges, and a peer holds its later entries back
+//! until its snapshot is ingested.
 
 use nokv_engine::failpoint::{self, COMPACT_LOG_BEFORE_SYNC, DIGEST_AFTER_BATCH};
 use nokv_engine::{Engine, KeyRange, LogBatch, LogOp, RaftLog, WriteBatch};
@@ -81,6 +85,14 @@ impl ApplyContext {
         self.written(engine, notifier).map(Ok)
     }
 
+    /// Removes the action if it may run in the background. The caller must run it after [`ApplyContext::execute`], and
+    /// after the actions that this function has returned earlier.
+    #[doc(hidden)]
+    pub fn take_background_action(&mut self) -> Option<Action> {
+        // A snapshot must show the region exactly as of its applied index.
+        self.action.take_if(|action| !matches!(action, Action::MakeSnapshot(_)))
+    }
+
     /// The steps after the batch is written: notifies the observers and the waiters, runs the action, and returns the
     /// reports for the raft loop.
     fn written<E: Engine>(mut self, engine: &E, notifier: &dyn Notifier) -> Result<Vec<StoreMessage>, StoreError> {
@@ -100,7 +112,12 @@ impl ApplyContext {
 }
 
 impl Action {
-    fn execute<E: Engine>(self, engine: &E) -> Result<Option<StoreMessage>, StoreError> {
+    /// Runs the action, and returns its report for the raft loop.
+    ///
+    /// # Errors
+    /// If the disk fails or stored data is corrupt.
+    #[doc(hidden)]
+    pub fn execute<E: Engine>(self, engine: &E) -> Result<Option<StoreMessage>, StoreError> {
         Ok(match self {
             Action::MakeSnapshot(region) => {
                 Some(StoreMessage::SnapshotMade { region, snapshot: Some(RegionSnapshot::make(engine, region)?) })

@@ -242,7 +242,7 @@ mod tests {
         let engine = dispatcher.engine.clone();
         drop(dispatcher);
         let (mailbox, receiver) = mailbox(100);
-        run_apply_loop(shared, &engine, works, &mailbox, &NotifyInline).unwrap();
+        run_apply_loop(shared, &engine, works, (&mailbox, &crossbeam_channel::unbounded().0), &NotifyInline).unwrap();
         applied(std::iter::from_fn(|| receiver.try_next()).collect())
     }
 

@@ -20,7 +20,7 @@ pub(crate) use action::resume;
 pub(crate) use dispatcher::ApplyDispatcher;
 pub use observer::{EVICT_OBSERVERS_SILENTLY, Lagged, Observed, Observer, Observers};
 pub(crate) use replay::replay;
-pub(crate) use run::run_apply_loop;
+pub(crate) use run::{run_apply_loop, run_snapshot_loop};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -52,6 +52,9 @@ impl Peer {
         self.delegate.set_written(report.written_index);
         self.raw.advance_apply_to(report.index);
         self.delegate.size().add(report.written);
+        if self.apply.take_range_deletion() {
+            self.delegate.size().request_count();
+        }
         self.delegate.load().applied(report.written);
         self.notify_merge_waiter();
         if self.apply.end_broadcasts() {

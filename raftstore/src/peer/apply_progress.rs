@@ -17,6 +17,10 @@ pub(super) struct ApplyProgress {
     handed_index: u64,
     /// Bytes of entries handed to apply and not yet reported as applied.
     backlog_bytes: usize,
+    /// The index of the last snapshot that was handed over; 0 = none.
+    snapshot_index: u64,
+    /// An entry at or after the last range deletion that was handed over, until that entry is applied.
+    range_deletion_index: Option<u64>,
     /// The last entry handed over that changes the region's range; 0 = none.
     range_changes_at: u64,
     /// Every commit index is sent to followers at once until this entry is applied; 0 = it is not.
@@ -62,7 +66,22 @@ impl ApplyProgress {
     /// Notes that a snapshot takes the place of everything up to `index`. Apply reports when its data is there.
     pub(super) fn restore(&mut self, index: u64) {
         assert!(self.is_drained() && index >= self.index, "a snapshot waits for what is being applied, and is newer");
-        self.handed_index = index;
+        (self.handed_index, self.snapshot_index) = (index, index);
+    }
+
+    /// Whether a snapshot was handed over and is not ingested yet. The region's data is undefined until then.
+    pub(super) fn is_ingesting(&self) -> bool {
+        self.index < self.snapshot_index
+    }
+
+    /// Notes that an entry up to `index` deletes a key range.
+    pub(super) fn deletes_range_by(&mut self, index: u64) {
+        self.range_deletion_index = Some(index);
+    }
+
+    /// Returns true once after the last range deletion is applied.
+    pub(super) fn take_range_deletion(&mut self) -> bool {
+        self.range_deletion_index.take_if(|index| *index <= self.index).is_some()
     }
 
     /// Takes in what apply reports.

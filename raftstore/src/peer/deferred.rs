@@ -53,7 +53,7 @@ impl Peer {
     pub fn next_due(&self) -> Option<MonotonicTime> {
         let keeps = !self.deferred.kept.is_empty() && self.removing.is_none();
         let kept = keeps.then(|| self.late_at().map_or(self.deferred.release, |late| late.min(self.deferred.release)));
-        kept.into_iter().chain(self.delayed.until()).min()
+        kept.into_iter().chain(self.delayed_until()).min()
     }
 
     /// The time at which the quorum's followers become late in acknowledging the oldest uncommitted write. `None`

@@ -1,6 +1,10 @@
 //! Delayed apply on followers. Nobody waits for it as a rule, and each batch costs a write to the data's log whatever
 //! is in it: so under many small writes a follower applies several entries at once. The first after a rest takes effect
 //! at once, as does whatever is more than a write, and all of it where somebody asks.
+//!
+//! On any peer, the entries that follow a snapshot also wait here until the snapshot is ingested.
+
+use nokv_engine::failpoint::{self, APPLY_BEFORE_INGESTION};
 
 use super::Peer;
 use crate::MonotonicTime;
@@ -18,14 +22,12 @@ pub(super) struct DelayedApply {
     pub(super) awaited_index: u64,
 }
 
-impl DelayedApply {
-    /// Time until which entries may wait; `None` if there are none.
-    pub(super) fn until(&self) -> Option<MonotonicTime> {
-        self.entries.as_ref().map(|_| self.release)
-    }
-}
-
 impl Peer {
+    /// The time until which the delayed entries may wait; `None` if no entries wait for a time.
+    pub(super) fn delayed_until(&self) -> Option<MonotonicTime> {
+        self.delayed.entries.as_ref().filter(|_| !self.apply.is_ingesting()).map(|_| self.delayed.release)
+    }
+
     /// The task that applies what waits and what is `new`, unless it all can wait.
     pub(super) fn apply_or_delay(&mut self, new: Option<CommittedEntries>) -> Option<ApplyTask> {
         let waiting = match (self.delayed.entries.take(), new) {
@@ -43,7 +45,7 @@ impl Peer {
             || self.removing.is_some()
             || waiting.bytes > self.config.apply_inline_bytes_max
             || waiting.entries.iter().any(|entry| !begins_write(&entry.data));
-        if !is_due {
+        if !is_due || (self.apply.is_ingesting() && !failpoint::is_on(APPLY_BEFORE_INGESTION)) {
             self.delayed.entries = Some(waiting);
             return None;
         }

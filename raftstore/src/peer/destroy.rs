@@ -30,7 +30,8 @@ enum End {
     Removed,
     /// Once everything that was handed to apply is applied.
     RemovedWhenDrained,
-    /// Not yet: its target is about to take its place.
+    /// Not yet: its target is about to take its place. A removal waits in `removal_after_freeze` meanwhile,
+    /// because it would clear a range that the target may have filled.
     Frozen,
     /// Not yet: a recovery has retired it, and may need its data.
     Retired,
@@ -43,7 +44,12 @@ impl Peer {
     pub fn begin_removal(&mut self, region: Region, at_once: bool) {
         slog::info!(self.logger, "this replica was removed"; "conf_ver" => region.epoch().conf_ver);
         let end = if at_once { End::Removed } else { End::RemovedWhenDrained };
-        self.removing = Some(Removing { region, end });
+        let removal = Some(Removing { region, end });
+        match self.removing.as_ref().map(|removing| removing.end) {
+            Some(End::Frozen) => self.removal_after_freeze = removal,
+            Some(End::Merged(_)) => {}
+            _ => self.removing = removal,
+        }
         self.step_aside();
     }
 
@@ -86,10 +92,16 @@ impl Peer {
         }
     }
 
+    /// Whether it will be destroyed together with its data.
+    pub(super) fn is_removed(&self) -> bool {
+        self.removing.as_ref().is_some_and(|removing| matches!(removing.end, End::Removed | End::RemovedWhenDrained))
+    }
+
     /// Its target does not need its place: it takes part again.
     pub fn unfreeze(&mut self) {
         if self.removing.take_if(|removing| removing.end == End::Frozen).is_some() {
             self.merging.claim = None;
+            self.removing = self.removal_after_freeze.take();
             if self.delegate.is_retired() {
                 self.retire();
             }

@@ -99,7 +99,8 @@ impl Peer {
             self.merging.claim.as_ref().filter(|claim| !claim.reported && self.apply.index() >= claim.commit)?;
         let (target, by_log) = (claim.target, claim.by_log);
         self.set_frozen();
-        if !self.apply.is_drained() {
+        // A snapshot must wait until the data of a removed peer is cleared.
+        if !self.apply.is_drained() || (!by_log && self.is_removed()) {
             return None;
         }
         if let Some(claim) = self.merging.claim.as_mut() {
@@ -113,7 +114,7 @@ impl Peer {
     /// The region for the record of its merge. A peer that this record omits is told that it was removed, so it needs
     /// the last members, which a replica that gives way to a snapshot may not have applied. This peer is always among
     /// them, since the record is its tombstone.
-    pub(super) fn merged_region(&self) -> Region {
+    pub(crate) fn merged_region(&self) -> Region {
         let mut region = Region::clone(&self.region);
         if let Some(outcome) = self.merging.merge_outcome.as_ref().filter(|_| !self.is_claimed_by_log()) {
             region.peers.clone_from(&outcome.members);

@@ -111,6 +111,8 @@ pub struct Peer {
     hibernation: hibernate::Hibernation,
     merging: merge::Merging,
     removing: Option<destroy::Removing>,
+    /// A removal that began while the peer was frozen. It takes effect if the peer is unfrozen.
+    removal_after_freeze: Option<destroy::Removing>,
     /// The time of the current loop iteration.
     now: MonotonicTime,
     /// The store's safe point: a snapshot may raise it.
@@ -208,6 +210,7 @@ impl Peer {
             hibernation: hibernate::Hibernation::default(),
             merging: merge::Merging::default(),
             removing: None,
+            removal_after_freeze: None,
             now,
             safe_point: context.delegates.safe_point().clone(),
             marks: context.delegates.marks().clone(),

@@ -14,6 +14,7 @@ use super::members::is_joint;
 use super::parts::in_parts;
 use super::step::is_continuous;
 use crate::apply::{ApplyTask, CommittedEntries};
+use crate::entry::deletes_range;
 use crate::log_cache::entry_bytes;
 use crate::ready_batch::ReadyBatch;
 use crate::{MonotonicTime, RegionExt, StoreError};
@@ -163,6 +164,9 @@ impl Peer {
     fn apply_task(&mut self, entries: Vec<Entry>) -> Option<ApplyTask> {
         let (first, last) = (entries.first()?.index, entries.last()?.index);
         self.suspend_lease_for_range_change(&entries);
+        if entries.iter().any(|entry| deletes_range(&entry.data)) {
+            self.apply.deletes_range_by(last);
+        }
         let bytes = entries.iter().map(entry_bytes).sum();
         self.apply.enqueue(first, last, bytes);
         let in_flight = self.proposals.take_committed(last);

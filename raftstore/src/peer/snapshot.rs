@@ -47,12 +47,16 @@ impl Peer {
     /// Whether raft wants a snapshot that is not there. raft asks again, so the caller may ignore it.
     pub fn wants_snapshot(&self) -> bool {
         let is_wanted = self.raw.store().take_snapshot_wanted() || self.shrinkable().next().is_some();
-        is_wanted && self.leads() && !self.shelf.making && self.has_data()
+        is_wanted && self.may_make_snapshot() && !self.shelf.making && self.has_data()
     }
 
     /// Whether this peer leads, and a member that can only catch up or free space by a snapshot is not being sent one.
     pub(crate) fn owes_snapshot(&self) -> bool {
-        self.leads() && self.behind_the_log().chain(self.shrinkable()).next().is_some()
+        self.may_make_snapshot() && self.behind_the_log().chain(self.shrinkable()).next().is_some()
+    }
+
+    fn may_make_snapshot(&self) -> bool {
+        self.leads() && !self.apply.is_ingesting()
     }
 
     fn behind_the_log(&self) -> impl Iterator<Item = u64> {
@@ -215,7 +219,6 @@ impl Peer {
             self.marks.remove(nokv_transport::RegionId(group));
         }
         self.thaw();
-        self.delegate.size().forget();
         self.delegate.set_known_since(snapshot.region.epoch());
         put_snapshot_epoch(snapshot.region.region_id(), snapshot.region.epoch(), &mut batch.log.data);
         let apply = ApplyRecord::at(metadata.index, metadata.term);

@@ -109,7 +109,6 @@ impl Peer {
     /// The region was changed by an applied entry.
     pub fn set_region(&mut self, region: Region) {
         if self.region.range() != region.range() {
-            self.delegate.size().forget();
             self.delegate.load().forget_keys();
         }
         self.region = Arc::new(region);

@@ -20,6 +20,7 @@ use super::{ArrivedSnapshot, SnapshotHead, in_region};
 use crate::low_disks::LowDisks;
 use crate::mailboxes::Mailboxes;
 use crate::message::StoreMessage;
+use crate::region_size::RegionSize;
 use crate::shrinking::{SHRINKS, ShrinkCheck, Shrinking};
 use crate::{Config, RegionExt};
 
@@ -111,6 +112,7 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             importer: Some(importer),
             shrink_check,
             counting: Counting::default(),
+            size: RegionSize::default(),
             ended: None,
             mailboxes: self.mailboxes.clone(),
             _reserved: reserved,
@@ -140,6 +142,7 @@ struct EngineSink {
     /// For a snapshot that is sent only to free space.
     shrink_check: Option<ShrinkCheck>,
     counting: Counting,
+    size: RegionSize,
     ended: Option<Totals>,
     mailboxes: Arc<Mailboxes>,
     _reserved: Reserved,
@@ -156,6 +159,7 @@ impl EngineSink {
             match op.map_err(|error| error.to_string())? {
                 WriteOp::Put { cf, key, value } if in_region(&self.region, key) => {
                     importer.add(cf, key, value).map_err(|error| error.to_string())?;
+                    self.size += RegionSize { bytes: (key.len() + value.len()) as u64, records: 1 };
                 }
                 _ => return Err("a chunk contains data that does not belong to the snapshot".to_owned()),
             }
@@ -192,7 +196,8 @@ impl SnapshotSink for EngineSink {
         self.shrink_check = None;
         self.mailboxes.admit_snapshot()?;
         importer.finish().map_err(|error| error.to_string())?;
-        let Self { message, region, import, safe_point, mailboxes, .. } = *self;
+        let Self { message, region, import, safe_point, size, mailboxes, .. } = *self;
+        mailboxes.snapshot_sizes.lock().insert(region.region_id(), size);
         let arrived = ArrivedSnapshot { message, region, import, safe_point };
         let mailbox = mailboxes.of(arrived.region.region_id());
         mailbox.push(StoreMessage::Snapshot(Box::new(arrived))).map_err(|_| "this node is shutting down".to_owned())

@@ -10,7 +10,7 @@ use crate::message::StoreMessage;
 use crate::peer::{Addressed, Peer};
 use crate::ready_batch::ReadyBatch;
 use crate::records::{ApplyRecord, Liveness};
-use crate::{Leadership, MonotonicTime, RegionExt, StoreError};
+use crate::{Leadership, MonotonicTime, RegionExt, RegionSize, StoreError};
 use nokv_transport::RegionId;
 
 impl Store {
@@ -71,10 +71,14 @@ impl Store {
         if let Some(origin) = origin {
             succession.set(Leadership::new(first, term), origin);
         }
+        let parts = regions.len() as u64;
+        let share = |whole: RegionSize| RegionSize { bytes: whole.bytes / parts, records: whole.records / parts };
+        let size = parent.delegate().size().get().map(share);
         for region in new {
             let record = ApplyRecord::initial();
             // Its delegate is there before the parent's shows a smaller range, so that the range never looks free.
             let mut peer = Peer::load(&self.context, region.clone(), &record, now)?;
+            peer.delegate().size().guess(size);
             if !peer.has_applied_all() {
                 nokv_engine::coverage::hit(crate::coverage::SPLIT_WITH_COMMITTED_LOG);
             }
@@ -93,6 +97,7 @@ impl Store {
         }
         if let Some(parent) = self.wake(first.region_id()) {
             parent.set_region(first.clone());
+            parent.delegate().size().guess(size);
             parent.note_split();
         }
         Ok(())
@@ -102,7 +107,11 @@ impl Store {
     /// wants a range, it is never free.
     fn took_over(&mut self, source: &Region, region: &Region) {
         let id = region.region_id();
+        let added = self.context.delegates.get(source.region_id()).ok().and_then(|source| source.size().get());
         if let Some(peer) = self.wake(id) {
+            let size = peer.delegate().size();
+            size.add(added.unwrap_or_default());
+            size.guess(added.and(size.get()));
             peer.set_region(region.clone());
         }
         let successor = Successor { region: id, version: region.epoch().version };

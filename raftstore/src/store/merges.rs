@@ -139,6 +139,9 @@ impl Store {
     fn source_merged(&mut self, source: RegionId, successor: Successor) {
         if let Some(peer) = self.wake(source) {
             peer.merged(successor);
+            // Requests must find the successor now, although destroying the peer may be postponed.
+            let (region, delegates) = (peer.merged_region(), &self.context.delegates);
+            delegates.add_merged_tombstone(&region, delegates.store(), Some(successor));
         }
     }
 

@@ -291,9 +291,13 @@ impl Store {
 
     /// Performs the step that is due for the peer, if any: freezing it as the source of a merge, destroying it, or
     /// restoring its pending snapshot. If a snapshot is restored, returns the snapshot's region id and version.
+    ///
+    /// The last two steps write a record to the data engine from this thread. They wait for a later tick while that
+    /// engine is close to a write stall.
     fn advance_changes(&mut self, region: RegionId, batch: &mut ReadyBatch) -> Result<Option<Successor>, StoreError> {
         self.freeze_if_due(region);
-        let Some(peer) = self.peers.get_mut(&region) else { return Ok(None) };
+        let keeps_up = self.context.delegates.pressures.keeps_up(self.context.delegates.store());
+        let Some(peer) = self.peers.get_mut(&region).filter(|_| keeps_up) else { return Ok(None) };
         if peer.may_be_destroyed() {
             self.destroy_peer(region, batch);
             return Ok(None);

@@ -76,8 +76,10 @@ impl Store {
 
     /// A snapshot's data is in the engine: request threads may see the region.
     pub(super) fn snapshot_applied(&mut self, region: RegionId) {
+        let size = self.context.mailboxes.snapshot_sizes.lock().remove(&region);
         if let Some(peer) = self.wake(region) {
             let delegate = peer.delegate().clone();
+            delegate.size().guess(size);
             self.context.delegates.insert(region, delegate);
             self.context.delegates.end_coming(region);
         }

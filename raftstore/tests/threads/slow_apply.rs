@@ -8,19 +8,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use nokv_engine::{
-    Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RangeEstimate, Result, SeparateRaftLog, SharedRaftLog,
-    WriteBatch,
+    Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RaftLog as _, RangeEstimate, Result, SeparateRaftLog,
+    SharedRaftLog, WriteBatch,
 };
-use nokv_raftstore::{Config, Proposal, RegionExt as _};
-use nokv_transport::RegionId;
+use nokv_raftstore::{Config, Proposal, Raftstore, RegionExt as _};
 use nokv_transport::memory::MemoryNetwork;
+use nokv_transport::{RegionId, StoreId};
 
 use super::{RealClock, block_on, leader_of, start_on};
 
 /// Of the values in region 1. Those in region 2 are small.
 const VALUE_BYTES: usize = 64 << 10;
 
-/// An engine whose writes wait while its flag is set. It lists the threads that have synced it.
+/// An engine whose writes wait while its flag is set. It lists the threads that have synced it, and its ingestions end
+/// only when the key `z last` is written.
 #[derive(Clone, Debug)]
 struct Stalling(MemoryEngine, Arc<AtomicBool>, Arc<Mutex<Vec<String>>>);
 
@@ -46,6 +47,8 @@ impl Engine for Stalling {
         self.0.importer(name)
     }
     fn ingest(&self, name: &str, clear: &[KeyRange<'_>]) -> Result<()> {
+        self.2.lock().expect("no test panics with the lock").push("ingesting".to_owned());
+        wait_until("a write during the ingestion", || self.0.get(Cf::Raw, b"z last").is_ok_and(|it| it.is_some()));
         self.0.ingest(name, clear)
     }
     fn discard_import(&self, name: &str) -> Result<()> {
@@ -129,9 +132,8 @@ fn the_apply_loop_syncs_the_data_before_the_log_is_compacted() {
         start_on((engine.clone(), log.clone()), store, &network, &clock, config)
     };
     let stores: Vec<_> = (1..).zip(engines.iter().zip(&logs)).map(start).collect();
-    let is_compacted = |log: &Arc<SeparateRaftLog<Stalling>>| {
-        nokv_engine::RaftLog::bounds(log.as_ref(), 1).expect("a sound disk").is_some_and(|(first, _)| first > 8)
-    };
+    let is_compacted =
+        |log: &Arc<SeparateRaftLog<Stalling>>| log.bounds(1).expect("a sound disk").is_some_and(|(first, _)| first > 8);
     while !logs.iter().all(is_compacted) {
         let (store, region, term) = leader_of(&stores, 1);
         let mut batch = WriteBatch::new();
@@ -148,4 +150,42 @@ fn the_apply_loop_syncs_the_data_before_the_log_is_compacted() {
         let count = |prefix| threads.iter().filter(|name| name.starts_with(prefix)).count();
         assert!(count("apply-") > 0 && count("raft-") == 0, "synced by {threads:?}");
     }
+}
+
+#[test]
+fn a_region_applies_writes_while_another_ingests_a_snapshot() {
+    let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
+    let stores = [1, 2, 3].map(|store| {
+        let mut config = Config { seed: store, log_entries_slack: 2, log_entries_max: 50, ..Config::default() };
+        if store == 3 {
+            (config.election_ticks_min, config.election_ticks_max) = (100_000, 100_001);
+        }
+        let engine = MemoryEngine::new();
+        let log = Arc::new(SharedRaftLog::new(engine.clone()));
+        start_on((Stalling(engine, Arc::default(), Arc::default()), log), store, &network, &clock, config)
+    });
+    let put = |id: u64, key: &[u8]| loop {
+        let (store, region, term) = leader_of(&stores, id);
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Raw, key, b"value");
+        let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
+        if block_on(store.propose(proposal)).is_ok() {
+            return;
+        }
+    };
+    let [(first, _), (second, _), (slow, _)] = &stores;
+    [1, 2].into_iter().for_each(|store| network.partition(StoreId(store), StoreId(3)));
+    (0..60).for_each(|number| put(1, &[b'a', number]));
+    let is_compacted = |store: &Raftstore<Stalling>| {
+        let bounds = SharedRaftLog::new(store.engine().0.clone()).bounds(1).expect("a sound disk");
+        bounds.is_none_or(|(first, _)| first > 30)
+    };
+    wait_until("the compaction", || is_compacted(first) && is_compacted(second));
+    network.heal();
+    let events = &slow.engine().2;
+    wait_until("the ingestion", || events.lock().is_ok_and(|events| events.iter().any(|it| it == "ingesting")));
+    put(2, b"z last");
+    wait_until("the snapshot", || slow.engine().get(Cf::Raw, &[b'a', 59]).is_ok_and(|it| it.is_some()));
+    stores.iter().for_each(|(store, _)| store.stop());
+    stores.into_iter().for_each(|(_, running)| running.join());
 }

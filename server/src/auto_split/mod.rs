@@ -2,18 +2,20 @@
 //!
 //! ```text
 //!   every few seconds, for each region that is led here:
-//!     what is believed of its size (a sum that apply keeps)  ── unknown? ──► the engine's estimate
+//!     its approximate size (the last count, plus the writes since)
 //!       └─ too large ─► a walk over a view, on a thread where waiting hurts nobody: keys, and the true size
 //!            └─ keys ─► ids are drawn ─► a split like any other
 //! ```
 //!
 //! * `bounds.rs`: which part of a record's key may become a region's bound.
+//! * `sizes.rs`: when the size of a replica is counted, and how it is stored.
 //! * `by_load.rs`: where to split a region that is too busy, by a sample of what it is asked for.
 //!
 //! Invariant: a region is walked over once for each eighth of its bound that it grows, not more often.
 
 mod bounds;
 mod by_load;
+mod sizes;
 #[cfg(test)]
 mod tests;
 
@@ -32,12 +34,8 @@ use tokio::sync::watch;
 
 use self::bounds::{decodable_keys, is_decodable, keys_by_size};
 use self::by_load::{Verdict, split_key_by_load};
+use self::sizes::Sizes;
 use crate::admin::{AdminError, RegionAdmin, SplitKey};
-
-/// A smaller region is counted, because the engine's estimate may include the write buffers of all regions.
-const SMALL: RegionSize = RegionSize { bytes: 256 << 10, records: 1_024 };
-/// A walk that ends at that size.
-const COUNTED: SizeLimits = SizeLimits { max: SMALL, target: SMALL, split_keys_max: 0 };
 
 /// When regions are split, and how often it is looked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +86,7 @@ struct Walked {
 pub struct AutoSplit<E: Engine> {
     admin: RegionAdmin<E>,
     options: AutoSplitOptions,
+    sizes: Sizes<E>,
     walked: BTreeMap<RegionId, Walked>,
     log: Logger,
 }
@@ -95,7 +94,7 @@ pub struct AutoSplit<E: Engine> {
 impl<E: Engine> AutoSplit<E> {
     /// Over the regions of `admin`.
     pub fn new(admin: RegionAdmin<E>, options: AutoSplitOptions, log: Logger) -> Self {
-        Self { admin, options, walked: BTreeMap::new(), log }
+        Self { sizes: Sizes::new(admin.raftstore().clone()), admin, options, walked: BTreeMap::new(), log }
     }
 
     /// Whether it does anything.
@@ -113,6 +112,7 @@ impl<E: Engine> AutoSplit<E> {
             info!(self.log, "automatic splits are disabled"; "automatic splits" => self.state().as_str());
         }
         loop {
+            self.look().await;
             let stopped = async {
                 // An error means that the node is gone.
                 let _ = stopping.wait_for(|stop| *stop).await;
@@ -122,12 +122,15 @@ impl<E: Engine> AutoSplit<E> {
                 () = stopped => return,
                 () = tokio::time::sleep(self.options.interval) => {}
             }
-            self.look().await;
         }
     }
 
     /// Looks at every region that is led here, once.
     pub(crate) async fn look(&mut self) {
+        let full = self.options.limits.unwrap_or_default().target;
+        if let Err(error) = self.sizes.refresh(self.options.interval / 4, full).await {
+            warn!(self.log, "failed to count or store the size of a region"; "error" => %error);
+        }
         let regions = self.admin.raftstore().regions();
         let leading =
             regions.into_iter().filter(|status| status.state.role == Role::Leader && status.merging_into.is_none());
@@ -137,7 +140,7 @@ impl<E: Engine> AutoSplit<E> {
         for status in leading {
             if let Err(error) = self.look_at(&status).await {
                 // Whatever it is of the disk's, those who write will meet it, and the node ends.
-                warn!(self.log, "failed to estimate a region's size";
+                warn!(self.log, "failed to find a region's split keys";
                     "region" => status.state.region.id, "error" => %error);
             }
         }
@@ -145,10 +148,7 @@ impl<E: Engine> AutoSplit<E> {
 
     async fn look_at(&mut self, status: &RegionStatus) -> Result<(), StoreError> {
         let region = Region::clone(&status.state.region);
-        let size = match status.size {
-            Some(size) => size,
-            None => self.estimate(&region).await?,
-        };
+        let size = status.size.unwrap_or_default();
         let Some(limits) = self.options.limits.filter(|limits| limits.exceeded_by(size)) else { return Ok(()) };
         let version = region.epoch().version;
         let grown = |walked: &Walked| {
@@ -168,26 +168,12 @@ impl<E: Engine> AutoSplit<E> {
         let found = self.walk(&region, limits).await?;
         self.walked.insert(region.region_id(), Walked { version, size: found.walked });
         if found.keys.len() < limits.split_keys_max {
-            self.admin.raftstore().correct_size(region.region_id(), region.epoch(), found.walked);
+            self.sizes.set(&region, found.walked);
         }
         if !found.keys.is_empty() {
             self.split(&region, found).await;
         }
         Ok(())
-    }
-
-    async fn estimate(&self, region: &Region) -> Result<RegionSize, StoreError> {
-        let (engine, of) = (self.admin.raftstore().engine().clone(), region.clone());
-        let estimate = blocking(move || Ok(engine.estimate(of.range())?)).await?;
-        let mut size = RegionSize { bytes: estimate.bytes, records: estimate.records };
-        if COUNTED.exceeded_by(size)
-            && let Ok(found) = self.walk(region, COUNTED).await
-            && !COUNTED.exceeded_by(found.walked)
-        {
-            size = found.walked;
-        }
-        self.admin.raftstore().correct_size(region.region_id(), region.epoch(), size);
-        Ok(size)
     }
 
     async fn walk(&self, region: &Region, limits: SizeLimits) -> Result<SplitKeys, StoreError> {

@@ -67,10 +67,14 @@ impl Rig {
     }
 
     async fn fill_as(&self, cf: Cf, numbers: std::ops::Range<u32>, key_of: impl Fn(u32) -> Bytes) {
-        let context = RequestContext { region_id: RegionId(1), ..RequestContext::default() };
-        let leading = self.raftstore.enter(&context).unwrap();
         let mut batch = WriteBatch::new();
         numbers.for_each(|number| batch.put(cf, &key_of(number), &[7; 986]));
+        self.propose(batch).await;
+    }
+
+    async fn propose(&self, batch: WriteBatch) {
+        let context = RequestContext { region_id: RegionId(1), ..RequestContext::default() };
+        let leading = self.raftstore.enter(&context).unwrap();
         let (term, epoch) = (leading.term, leading.region.epoch());
         let proposal = Proposal { region_id: RegionId(1), term, epoch, batch, held: Box::new(()) };
         self.raftstore.propose(proposal).await.unwrap();
@@ -222,4 +226,62 @@ async fn a_busy_region_is_split_where_its_load_halves_and_a_quiet_one_where_its_
     split_in_half(&admin, RegionId(1), epoch(2)).await.unwrap();
     let starts = rig.starts();
     assert!(("k000040".."k000055").contains(&starts[1].as_str()), "{starts:?}");
+}
+
+/// The size of region 1 after `splitter` has looked.
+async fn records(rig: &Rig, splitter: &mut AutoSplit<MemoryEngine>) -> u64 {
+    splitter.look().await;
+    rig.raftstore.region(RegionId(1)).unwrap().size.unwrap().records
+}
+
+/// Removes the records without replication, so that only a count can notice.
+fn empty(rig: &Rig) {
+    rig.raftstore.engine().clear_range(nokv_engine::KeyRange::ALL).unwrap();
+}
+
+#[tokio::test]
+async fn a_stored_size_outlasts_a_restart_unless_it_is_invalid_or_small() {
+    let key = [0x1c, 0, 0, 0, 0, 0, 0, 0, 1];
+    let rig = Rig::start().await;
+    rig.fill(0..50).await;
+    let mut splitter = rig.splitter(true, 99);
+    assert_eq!(records(&rig, &mut splitter).await, 50);
+    assert_eq!(rig.raftstore.engine().get(Cf::Raft, &key).unwrap(), None, "the record needs cluster version 0.5");
+    rig.raftstore.cluster_version().assume(nokv_proto::version::Version::CURRENT);
+    splitter.look().await;
+    let stored = rig.raftstore.engine().get(Cf::Raft, &key).unwrap().unwrap();
+    assert_eq!(stored, [vec![1], [1u64, 50_000, 50, 51].map(u64::to_le_bytes).concat()].concat());
+
+    let small = stored.to_vec();
+    let stored = [vec![1], [1u64, 2 << 20, 50, 51].map(u64::to_le_bytes).concat()].concat();
+    let other_version = [&[1, 2], &stored[2..]].concat();
+    let ignored = (0..stored.len()).map(|length| stored[..length].to_vec()).chain([other_version, small, vec![1; 33]]);
+    for (value, expected) in ignored.map(|value| (value, 0)).chain([(stored.clone(), 50)]) {
+        let (restarted, mut batch) = (Rig::start().await, WriteBatch::new());
+        batch.put(Cf::Raft, &key, &value);
+        restarted.raftstore.engine().write(&batch, false).unwrap();
+        assert_eq!(records(&restarted, &mut restarted.splitter(false, 99)).await, expected, "{value:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_region_is_counted_again_only_after_a_change() {
+    let rig = Rig::start().await;
+    rig.fill(0..20).await;
+    let mut splitter = rig.splitter(true, 99);
+    assert_eq!(records(&rig, &mut splitter).await, 20);
+    let after = async |minutes, splitter: &mut AutoSplit<MemoryEngine>| {
+        empty(&rig);
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(minutes)).await;
+        tokio::time::resume();
+        records(&rig, splitter).await
+    };
+    assert_eq!(after(100_000, &mut splitter).await, 20);
+    let mut deletion = WriteBatch::new();
+    deletion.delete_range(Cf::Raw, b"a", b"z");
+    rig.propose(deletion).await;
+    assert_eq!(records(&rig, &mut splitter).await, 0);
+    rig.fill(0..20).await;
+    assert_eq!([after(9, &mut splitter).await, after(1, &mut splitter).await], [20, 0]);
 }

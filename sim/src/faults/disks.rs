@@ -1,9 +1,9 @@
 //! Disks are slow, stall, fill up, and fail a write or a sync: the node then stops by itself, and comes back once its
-//! disk is mended.
+//! disk is mended. Compactions fall behind, so that flow control delays and rejects writes.
 
 use std::sync::Arc;
 
-use nokv_engine::FaultPlan;
+use nokv_engine::{FaultPlan, PressureCause, WritePressure};
 
 use super::{about, begins};
 use crate::random::Random;
@@ -38,6 +38,19 @@ pub(super) async fn fail(world: Arc<World>, mut random: Random) {
         };
         begins(&world, format_args!("disk of store {}: {plan:?}", slot.store));
         slot.set_faults(plan, Some(&mut random));
+    }
+}
+
+/// Raises the write pressure of a store for a time, again and again. [`super::Faults::end`] resets it.
+pub(super) async fn fall_behind(world: Arc<World>, mut random: Random) {
+    loop {
+        about(4_000, &mut random).await;
+        let Some(node) = random.pick(&world.nodes()).cloned() else { continue };
+        let percent = if random.chance(500) { WritePressure::FULL } else { random.between(80, 99) as u8 };
+        begins(&world, format_args!("write pressure of store {}: {percent} %", node.store));
+        node.executor.raftstore().note_write_pressure(WritePressure::new(percent, PressureCause::Level0Files));
+        about(1_000, &mut random).await;
+        node.executor.raftstore().note_write_pressure(WritePressure::default());
     }
 }
 

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use nokv_engine::FaultPlan;
+use nokv_engine::{FaultPlan, WritePressure};
 use nokv_transport::memory::LinkFaults;
 use tokio::task::JoinSet;
 
@@ -81,6 +81,7 @@ impl Faults {
         if scenario.disks {
             disks::set_out(world, random);
             tasks.spawn(disks::fail(world.clone(), random.fork()));
+            tasks.spawn(disks::fall_behind(world.clone(), Random::new(world.options.seed, "write pressure")));
         }
         if scenario.pauses {
             tasks.spawn(pauses::come_and_go(world.clone(), random.fork()));
@@ -154,6 +155,7 @@ fn end_all(world: &Arc<World>) {
         slot.clock.go_on();
         if let Some(node) = slot.node() {
             node.steps_to_live.store(0, Ordering::Relaxed);
+            node.executor.raftstore().note_write_pressure(WritePressure::default());
             node.process.go_on();
         }
     }

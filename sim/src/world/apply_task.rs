@@ -1,15 +1,16 @@
 //! Stands in for an apply loop's thread: takes the queued entries, writes them as one batch, notifies the waiters,
-//! reports to the raft loop. Time, hold-ups and death come in between.
+//! reports to the raft loop. Time, hold-ups and death come in between. The snapshot loop behind it runs on its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use nokv_raftstore::apply::{Applier, ApplyContext, ApplyTask};
+use nokv_raftstore::apply::{Action, Applier, ApplyContext, ApplyTask};
 use nokv_raftstore::message::Mailbox;
 use nokv_raftstore::records::INITIAL_INDEX;
 use nokv_raftstore::{NotifyInline, RegionId, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::{Node, World};
 use crate::random::Random;
@@ -46,7 +47,28 @@ pub(super) struct ApplyTaskLoop {
     pub(super) applier: Applier,
     pub(super) mailbox: Mailbox,
     pub(super) queue: Arc<ApplyQueue>,
+    pub(super) snapshot_loop: UnboundedSender<Action>,
     pub(super) random: Random,
+}
+
+/// Ingests snapshots and clears removed replicas, until the node dies.
+pub(super) async fn run_snapshot_loop(
+    (world, node): (Arc<World>, Arc<Node>),
+    mut actions: UnboundedReceiver<Action>,
+    mailbox: Mailbox,
+    mut random: Random,
+) -> Result<(), StoreError> {
+    while let Some(action) = actions.recv().await {
+        let duration_ms_max = if random.chance(100) { 1_000 } else { 20 };
+        tokio::time::sleep(random.millis(0, duration_ms_max)).await;
+        node.step(&world, &mut random).await;
+        let Some(report) = action.execute(&node.engine)? else { continue };
+        world.check_after_action(&node, &report);
+        if mailbox.push(report).is_err() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 impl ApplyTaskLoop {
@@ -73,11 +95,14 @@ impl ApplyTaskLoop {
             self.step().await;
             std::mem::take(&mut context.outcomes).notify();
             self.step().await;
+            let action = context.take_background_action();
             for report in context.execute(&self.node.engine, &NotifyInline)? {
-                self.world.check_after_action(&self.node, &report);
                 if self.mailbox.push(report).is_err() {
                     return Ok(());
                 }
+            }
+            if action.is_some_and(|action| self.snapshot_loop.send(action).is_err()) {
+                return Ok(());
             }
         }
     }

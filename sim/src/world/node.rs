@@ -27,7 +27,7 @@ use raft::eraftpb::Message;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use super::apply_task::{ApplyQueue, ApplyTaskLoop};
+use super::apply_task::{ApplyQueue, ApplyTaskLoop, run_snapshot_loop};
 use super::assembly::{Assembled, assemble, no_log};
 use super::raft_task::RaftTask;
 use super::stranger::ident_of;
@@ -163,14 +163,17 @@ impl Node {
     pub(super) fn run(self: &Arc<Self>, world: &Arc<World>) {
         let Some(Parts { parts, endpoint, mut random, tasks }) = self.waiting.lock().take() else { return };
         let queue = Arc::new(ApplyQueue::default());
+        let (snapshot_loop, actions) = tokio::sync::mpsc::unbounded_channel();
         let apply = ApplyTaskLoop {
             world: world.clone(),
             node: self.clone(),
             applier: parts.applier,
             mailbox: parts.mailbox.clone(),
             queue: queue.clone(),
+            snapshot_loop,
             random: random.fork(),
         };
+        let reports = parts.mailbox.clone();
         let raft = RaftTask {
             world: world.clone(),
             node: self.clone(),
@@ -181,10 +184,12 @@ impl Node {
             queue,
             random: random.fork(),
         };
-        let (a, b) = (world.clone(), world.clone());
+        let snapshots = run_snapshot_loop((world.clone(), self.clone()), actions, reports, random.fork());
+        let (a, b, c) = (world.clone(), world.clone(), world.clone());
         let store = self.store;
         self.spawn_part("raft loop", false, world, async move { a.ended(store, raft.run().await) });
         self.spawn_part("apply loop", true, world, async move { b.ended(store, apply.run().await) });
+        self.spawn_part("snapshot loop", true, world, async move { c.ended(store, snapshots.await) });
         tasks.into_iter().for_each(|task| self.spawn_part(task.name, true, world, task.work));
     }
 

@@ -1,14 +1,16 @@
-//! Hashes a replica's view in short steps, with pauses that keep the store's rate limit.
+//! Hashes a replica's view in short steps, off the request threads, with pauses that keep the store's rate limit.
 //! The hash does not depend on the size of the steps.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_engine::{Cf, Cursor as _, Engine, Error, KeyRange, ReadView};
 use nokv_percolator::{Key, WriteKind, WriteRecord};
+use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::ReplicaDigest;
 use nokv_proto::nokvpb::replica_digest::State;
-use nokv_raftstore::RegionExt as _;
 use nokv_raftstore::digests::DigestPoint;
+use parking_lot::Mutex;
 use slog::error;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -18,18 +20,18 @@ use super::Checker;
 pub(super) const RECORD_COST_BYTES: u64 = 64;
 
 /// The state of one view's hash.
-struct Hasher<'a, V> {
-    view: &'a V,
-    range: KeyRange<'a>,
+struct Hasher<V> {
+    view: Arc<V>,
+    region: Region,
     verifies_values: bool,
     hash: Xxh3,
     totals: ReplicaDigest,
 }
 
 impl<E: Engine> Checker<E> {
-    pub(super) async fn hash(&self, point: &DigestPoint, view: &E::View) -> ReplicaDigest {
-        let mut hasher = Hasher::new(view, point.region.range(), point.verifies_values);
-        let (state, error) = match self.hash_all(&mut hasher).await {
+    pub(super) async fn hash(&self, point: &DigestPoint, view: Arc<E::View>) -> ReplicaDigest {
+        let hasher = Arc::new(Mutex::new(Hasher::new(view, Region::clone(&point.region), point.verifies_values)));
+        let (state, error) = match self.hash_all(&hasher, &point.region.start_key).await {
             Ok(()) => (State::Done, String::new()),
             Err(cause) => {
                 error!(self.log, "consistency check failed to read a replica";
@@ -42,17 +44,20 @@ impl<E: Engine> Checker<E> {
                 }
             }
         };
-        ReplicaDigest { state: state.into(), index: point.index, digest: hasher.hash.digest(), error, ..hasher.totals }
+        let Hasher { hash, totals, .. } = &*hasher.lock();
+        ReplicaDigest { state: state.into(), index: point.index, digest: hash.digest(), error, ..totals.clone() }
     }
 
-    async fn hash_all(&self, hasher: &mut Hasher<'_, E::View>) -> Result<(), Error> {
+    async fn hash_all(&self, hasher: &Arc<Mutex<Hasher<E::View>>>, first: &[u8]) -> Result<(), Error> {
         for cf in Cf::DATA {
-            let mut next = Some(hasher.range.start.to_vec());
+            let mut next = Some(first.to_vec());
             while let Some(start) = next {
-                let bytes_before = hasher.totals.bytes;
+                let (shared, step_bytes) = (hasher.clone(), self.options.step_bytes);
+                let bytes_before = hasher.lock().totals.bytes;
+                let step = crate::blocking::run(move || shared.lock().step(cf, &start, step_bytes));
                 let cost;
-                (cost, next) = hasher.step(cf, &start, self.options.step_bytes)?;
-                self.metrics.bytes.inc_by(hasher.totals.bytes - bytes_before);
+                (cost, next) = step.await.unwrap_or(Err(Error::Closed))?;
+                self.metrics.bytes.inc_by(hasher.lock().totals.bytes - bytes_before);
                 self.pause(cost).await;
             }
         }
@@ -68,14 +73,14 @@ impl<E: Engine> Checker<E> {
     }
 }
 
-impl<'a, V: ReadView> Hasher<'a, V> {
-    fn new(view: &'a V, range: KeyRange<'a>, verifies_values: bool) -> Self {
-        Self { view, range, verifies_values, hash: Xxh3::new(), totals: ReplicaDigest::default() }
+impl<V: ReadView> Hasher<V> {
+    fn new(view: Arc<V>, region: Region, verifies_values: bool) -> Self {
+        Self { view, region, verifies_values, hash: Xxh3::new(), totals: ReplicaDigest::default() }
     }
 
     /// Hashes about `cost_max` bytes from `start` on. Returns their cost, and the next key if there is one.
     fn step(&mut self, cf: Cf, start: &[u8], cost_max: u64) -> Result<(u64, Option<Vec<u8>>), Error> {
-        let mut cursor = self.view.walk(cf, KeyRange::new(start, self.range.end))?;
+        let mut cursor = self.view.walk(cf, KeyRange::new(start, &self.region.end_key))?;
         cursor.seek_to_first()?;
         let mut cost = 0;
         while let Some((key, value)) = cursor.item() {
@@ -90,7 +95,7 @@ impl<'a, V: ReadView> Hasher<'a, V> {
             (self.totals.records, self.totals.bytes) = (self.totals.records + 1, self.totals.bytes + bytes);
             cost += bytes + RECORD_COST_BYTES;
             if cf == Cf::Write && self.verifies_values {
-                match large_value_bytes(self.view, key, value)? {
+                match large_value_bytes(self.view.as_ref(), key, value)? {
                     Some(bytes) => cost += bytes,
                     None => self.totals.missing_values += 1,
                 }
@@ -122,8 +127,7 @@ mod tests {
         let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
         records.iter().for_each(|(cf, key, value)| batch.put(*cf, key, value));
         engine.write(&batch, false).unwrap();
-        let view = engine.view();
-        let mut hasher = Hasher::new(&view, KeyRange::ALL, true);
+        let mut hasher = Hasher::new(Arc::new(engine.view()), Region::default(), true);
         for cf in Cf::DATA {
             let mut next = Some(Vec::new());
             while let Some(start) = next {

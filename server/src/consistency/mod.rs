@@ -122,7 +122,7 @@ impl<E: Engine> Checker<E> {
     async fn keep_hashing(&self) {
         loop {
             let (point, view) = self.raftstore.next_digest().await;
-            let hash = self.hash(&point, view.as_ref()).await;
+            let hash = self.hash(&point, view).await;
             if hash.missing_values > 0 {
                 self.raftstore.digests().set_missing_values(point.id.region, true);
             }

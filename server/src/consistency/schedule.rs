@@ -18,6 +18,8 @@ use super::Checker;
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 /// Longest time for which a region is led here before it is checked, unless its last check failed.
 const SETTLE: Duration = Duration::from_mins(10);
+/// An unchanged, hibernated region is checked after this time. Nothing else verifies the checksums of its data.
+const COLD_INTERVAL: Duration = Duration::from_hours(30 * 24);
 /// Pause between two attempts to repair.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 /// Timeout of one attempt.
@@ -29,8 +31,9 @@ fn is_due(status: &RegionStatus, last: Option<&CheckResult>, now_ms: u64, interv
     let Some(last) = last.filter(|last| last.epoch.version == epoch.version) else { return true };
     // The entry that follows the digest is its result.
     let has_changed = status.applied_index > last.index + 1;
+    let interval = if has_changed || !status.is_hibernated { interval } else { interval.max(COLD_INTERVAL) };
     let is_old = Duration::from_millis(now_ms.abs_diff(last.checked_at_ms)) >= interval;
-    (last.has_failed() && last.epoch != epoch) || (is_old && (has_changed || !status.is_hibernated))
+    is_old || (last.has_failed() && last.epoch != epoch)
 }
 
 impl<E: Engine> Checker<E> {
@@ -114,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hibernated_region_is_checked_again_only_if_it_has_changed() {
+    fn an_unchanged_hibernated_region_is_checked_only_monthly() {
         let epoch = RegionEpoch { version: 2, conf_ver: 2 };
         let region = Arc::new(Region { region_epoch: Some(epoch), ..Region::default() });
         let state = DelegateState { region, peer: Peer::default(), role: Role::Leader, term: 1, leader: None };
@@ -127,6 +130,7 @@ mod tests {
         assert!(due(None, true, 11, 0));
         assert!(!due(Some(&last), false, 99, 999) && due(Some(&last), false, 11, 1_000));
         assert!(!due(Some(&last), true, 11, 1_000) && due(Some(&last), true, 12, 1_000));
+        assert_eq!([29, 30].map(|days| due(Some(&last), true, 11, days * 86_400_000)), [false, true]);
         let before_split = CheckResult { epoch: RegionEpoch { version: 1, ..epoch }, ..last.clone() };
         let before_move = CheckResult { epoch: RegionEpoch { conf_ver: 1, ..epoch }, ..last };
         assert!(due(Some(&before_split), true, 11, 0) && !due(Some(&before_move), true, 11, 0));

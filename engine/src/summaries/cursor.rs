@@ -70,7 +70,7 @@ impl<'v, V: ReadView> SkippingCursor<'v, V> {
             if self.run.is_none() || self.cursor.key().is_some_and(|key| key < run.start.as_slice()) {
                 self.cursor.seek(&run.start)?;
             }
-            self.tally = self.summaries.map(|view| Tally::new(view, &run.start));
+            self.tally = self.summaries.map(|view| Tally::new(view, &run.start, self.wanted));
         }
         self.run = run;
         Ok(())
@@ -127,6 +127,8 @@ pub fn summarize(view: &impl ReadView, range: KeyRange<'_>, records_max: u64) ->
 struct Tally<'v> {
     view: SummaryView<'v>,
     records_max: u64,
+    /// The reader removes the garbage at this safe point. Zero if it removes nothing.
+    safe_point: u64,
     /// With their starts.
     pieces: Vec<(Vec<u8>, Summary)>,
     /// The encoded key of the last record; empty before the first.
@@ -135,10 +137,11 @@ struct Tally<'v> {
 }
 
 impl<'v> Tally<'v> {
-    fn new(view: SummaryView<'v>, start: &[u8]) -> Self {
+    fn new(view: SummaryView<'v>, start: &[u8], wanted: Wanted) -> Self {
+        let safe_point = if let Wanted::Garbage(ts) | Wanted::MuchGarbage(ts) = wanted { ts } else { 0 };
         let start = if failpoint::is_on(SUMMARIES_SPLIT_KEYS) { start.to_vec() } else { between_keys(start) };
         let records_max = view.summaries.map().records;
-        Self { view, records_max, pieces: vec![(start, Summary::EMPTY)], key: Vec::new(), ts: 0 }
+        Self { view, records_max, safe_point, pieces: vec![(start, Summary::EMPTY)], key: Vec::new(), ts: 0 }
     }
 
     /// Counts the next record; false if its key is malformed.
@@ -154,7 +157,9 @@ impl<'v> Tally<'v> {
             (true, true) => self.ts.saturating_sub(1),
             (false, _) => ts,
         };
-        let one = Summary { newest_ts: ts, quiet_up_to, records: 1, ..Summary::EMPTY };
+        // The bound must hold even if the removal fails, but the estimate need not.
+        let added = u64::from((self.safe_point..u64::MAX).contains(&quiet_up_to));
+        let one = Summary { newest_ts: ts, quiet_up_to, records: 1, added, ..Summary::EMPTY };
         match self.pieces.last_mut() {
             // The run begins among the versions of this key.
             Some((start, _)) if self.key.is_empty() && versioned < start.as_slice() => return true,

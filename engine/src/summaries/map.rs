@@ -6,7 +6,9 @@ use std::mem;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use super::{Run, Wanted, is_before};
-use crate::failpoint::{self, SUMMARIES_FROM_OLD_VIEWS, SUMMARIES_MISS_OLD_TIMESTAMPS, SUMMARIES_SERVE_OLD_VIEWS};
+use crate::failpoint::{
+    self, SUMMARIES_ABANDON_KEYS, SUMMARIES_FROM_OLD_VIEWS, SUMMARIES_MISS_OLD_TIMESTAMPS, SUMMARIES_SERVE_OLD_VIEWS,
+};
 use crate::read_cache::{WriteBounds, between_keys};
 use crate::{KeyRange, prefix};
 
@@ -14,6 +16,10 @@ use crate::{KeyRange, prefix};
 const ENTRY_BYTES: usize = 144;
 /// Summaries in one run, so that a reader that stops early has not paid for the rest.
 const RUN_SUMMARIES_MAX: usize = 256;
+/// Garbage is worth a read if it may be this fraction of a range's records.
+const GARBAGE_DIVISOR: u128 = 10;
+/// Six hours as a difference of timestamps, whose low 18 bits are a counter.
+const GARBAGE_AGE_MAX: u64 = (6 * 3_600_000) << 18;
 
 /// What is known of the records in a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +30,8 @@ pub(super) struct Summary {
     pub(super) quiet_up_to: u64,
     /// Records when it was last read; an estimate.
     pub(super) records: u64,
-    /// Records written since then; an estimate.
+    /// Records that may be or become garbage: those that the last reader has left, and one for each record written
+    /// since. An estimate.
     pub(super) added: u64,
     /// Number of the write from which on it holds.
     pub(super) since: u64,
@@ -47,6 +54,15 @@ impl Summary {
             since: self.since.max(other.since),
             written: self.written.max(other.written),
         }
+    }
+
+    /// See [`Wanted::MuchGarbage`]. Assumes that the `added` records become garbage evenly between the two timestamps.
+    fn has_much_garbage(&self, safe_point: u64) -> bool {
+        let age = safe_point.saturating_sub(self.quiet_up_to);
+        let span = self.newest_ts.saturating_sub(self.quiet_up_to).max(age).max(1);
+        let garbage = u128::from(self.added) * u128::from(age) / u128::from(span);
+        let is_unknown = self.newest_ts == u64::MAX;
+        age > 0 && (is_unknown || age >= GARBAGE_AGE_MAX || garbage * GARBAGE_DIVISOR >= u128::from(self.records))
     }
 }
 
@@ -78,7 +94,7 @@ impl SummaryMap {
 
     /// The first run within `range`, which is not empty.
     pub(super) fn first_run(&self, range: KeyRange<'_>, wanted: Wanted, view: WriteBounds) -> Option<Run> {
-        let must_read = |summary: &Summary| match wanted {
+        let must_read = |summary: &Summary, wanted| match wanted {
             Wanted::All => true,
             Wanted::Unsummarized => {
                 summary.newest_ts == u64::MAX || summary.added / 2 > summary.records.max(self.records)
@@ -86,11 +102,28 @@ impl SummaryMap {
             _ if summary.since > view.applied && !failpoint::is_on(SUMMARIES_SERVE_OLD_VIEWS) => true,
             Wanted::After(ts) => summary.newest_ts > ts,
             Wanted::Garbage(safe_point) => summary.quiet_up_to < safe_point,
+            Wanted::MuchGarbage(safe_point) => summary.has_much_garbage(safe_point),
         };
         let mut within = self.within(range);
-        let (start, _) = within.find(|(_, summary)| must_read(summary))?;
-        let end = within.enumerate().find(|(count, (_, summary))| *count >= RUN_SUMMARIES_MAX || !must_read(summary));
-        Some(Run::of(KeyRange::new(start.max(range.start), end.map_or(range.end, |(_, (end, _))| end))))
+        // A collection that resumes among the versions of a key must finish that key, whatever the estimate is now.
+        // It would otherwise remove a deletion, and skip the versions that the deletion hides.
+        let resumes = start_of_key(range.start) != range.start && !failpoint::is_on(SUMMARIES_ABANDON_KEYS);
+        let wanted_at = |start: &[u8]| match wanted {
+            Wanted::MuchGarbage(safe_point) if resumes && start <= range.start => Wanted::Garbage(safe_point),
+            wanted => wanted,
+        };
+        let (start, first) = within.find(|(start, summary)| must_read(summary, wanted_at(start)))?;
+        let mut total = *first;
+        let mut end = range.end;
+        for (count, (next, summary)) in within.enumerate() {
+            if count >= RUN_SUMMARIES_MAX || !must_read(summary, wanted) {
+                end = next;
+                break;
+            }
+            total = total.join(*summary);
+        }
+        let records = total.records.saturating_add(total.added);
+        Some(Run { records, ..Run::of(KeyRange::new(start.max(range.start), end)) })
     }
 
     /// Allows for a record that write `number` puts. It may be garbage, or make garbage of another.
@@ -121,7 +154,7 @@ impl SummaryMap {
     pub(super) fn narrow(&mut self, range: KeyRange<'_>, read: Summary, view: WriteBounds) {
         self.replace(range, |old| {
             if old.written > view.applied && !failpoint::is_on(SUMMARIES_FROM_OLD_VIEWS) {
-                Summary { records: read.records, added: 0, ..old }
+                Summary { records: read.records, added: read.added + old.added.min(read.records), ..old }
             } else {
                 Summary { since: view.announced, written: old.written, ..read }
             }
@@ -147,7 +180,7 @@ impl SummaryMap {
     fn cut(&mut self, key: &[u8]) {
         if !self.entries.contains_key(key) {
             let summary = self.at(key);
-            summary.records /= 2;
+            (summary.records, summary.added) = (summary.records / 2, summary.added / 2);
             let summary = *summary;
             self.insert(key.into(), summary);
         }

@@ -47,6 +47,9 @@ pub enum Wanted {
     After(u64),
     /// Keys with garbage at this safe point.
     Garbage(u64),
+    /// Keys with garbage at this safe point, in ranges where that garbage may be a tenth of the records, or has waited
+    /// for six hours. Unlike the other variants, this one misses keys. The reader must remove the garbage that it sees.
+    MuchGarbage(u64),
     /// Keys in ranges that were never read, or have grown much since.
     Unsummarized,
 }
@@ -56,6 +59,7 @@ pub enum Wanted {
 pub struct Run {
     start: Vec<u8>,
     end: Vec<u8>,
+    records: u64,
 }
 
 /// The summaries of an engine.
@@ -110,7 +114,12 @@ impl Wanted {
 
 impl Run {
     fn of(range: KeyRange<'_>) -> Self {
-        Self { start: range.start.to_vec(), end: range.end.to_vec() }
+        Self { start: range.start.to_vec(), end: range.end.to_vec(), records: 0 }
+    }
+
+    /// The approximate number of its records. Records that no summary has counted are left out.
+    pub fn records(&self) -> u64 {
+        self.records
     }
 
     /// Its keys.

@@ -78,6 +78,15 @@ impl GcCommand<'_> {
         self.step(view, SkippingCursor::open(view, self.unread(), Wanted::Garbage(self.safe_point.0))?, self.safe_point)
     }
 
+    /// As [`GcCommand::execute_skipping`], but also skips the ranges whose garbage is too little to be worth reading.
+    ///
+    /// # Errors
+    /// See [`crate::Error`].
+    pub fn execute_lazily<V: ReadView>(&self, view: &V) -> Result<Outcome<GcReply>> {
+        let cursor = SkippingCursor::open(view, self.unread(), Wanted::MuchGarbage(self.safe_point.0))?;
+        self.step(view, cursor, Timestamp::ZERO)
+    }
+
     fn unread(&self) -> KeyRange<'_> {
         let next = self.position.0.as_ref().map(|stand| stand.next.as_slice());
         KeyRange::new(next.unwrap_or_default().max(self.range.start), self.range.end)

@@ -30,6 +30,14 @@ pub struct GcTurn {
     pub batch_bytes_max: usize,
 }
 
+/// Which garbage a collection removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GcEffort {
+    All,
+    /// Only garbage that is worth reading its range for. See [`nokv_engine::Wanted::MuchGarbage`].
+    Worthwhile,
+}
+
 /// What a turn did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GcTurnResult {
@@ -51,14 +59,23 @@ impl<E: Engine> Executor<E> {
     /// # Errors
     /// See [`ExecuteError`]; the position has not moved, and the turn can be done again.
     pub async fn gc(&self, turn: &mut GcTurn) -> Result<GcTurnResult, ExecuteError> {
-        self.gc_within(turn, None).await
+        self.gc_within(turn, None, GcEffort::All).await
     }
 
-    /// The same for a `part` of the region.
+    /// Runs a read of background work off the request threads, and not behind the scans in the read pool.
+    pub(super) async fn read_in_background<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> nokv_percolator::Result<T> + Send + 'static,
+    ) -> Result<T, ExecuteError> {
+        self.checked(crate::blocking::run(read).await.unwrap_or_else(|_| Err(nokv_engine::Error::Closed.into())))
+    }
+
+    /// Like [`Executor::gc`], for a `part` of the region.
     pub(crate) async fn gc_within(
         &self,
         turn: &mut GcTurn,
         part: Option<KeyRange<'_>>,
+        effort: GcEffort,
     ) -> Result<GcTurnResult, ExecuteError> {
         let context = RequestContext { region_id: turn.region, ..RequestContext::default() };
         let (Outcome { batch, reply }, permit) = {
@@ -70,14 +87,17 @@ impl<E: Engine> Executor<E> {
             let range = part.unwrap_or(view.region.range());
             // A deletion that is restored before the older put would be removed, and the key would come back.
             view.check_open(range)?;
-            let command = GcCommand {
-                range,
-                safe_point: turn.safe_point,
-                position: turn.position.clone(),
-                records_max: turn.records_max,
-                batch_bytes_max: turn.batch_bytes_max,
-            };
-            (self.checked(command.execute_skipping(&view.view))?, permit)
+            let (start, end, turn) = (range.start.to_vec(), range.end.to_vec(), turn.clone());
+            let read = self.read_in_background(move || {
+                let GcTurn { safe_point, position, records_max, batch_bytes_max, .. } = turn;
+                let range = KeyRange::new(&start, &end);
+                let command = GcCommand { range, safe_point, position, records_max, batch_bytes_max };
+                match effort {
+                    GcEffort::All => command.execute_skipping(&view.view),
+                    GcEffort::Worthwhile => command.execute_lazily(&view.view),
+                }
+            });
+            (read.await?, permit)
         };
         let bytes = batch.encoded_bytes();
         let held = Box::new(self.budget.charge(bytes)?);

@@ -100,6 +100,7 @@ pub use self::delete_range::{DoomedRange, RangeKind};
 pub(crate) use self::erasure::delete_all;
 pub use self::error::ExecuteError;
 pub(crate) use self::error::Rejection;
+pub(crate) use self::gc::GcEffort;
 pub use self::gc::{GcTurn, GcTurnResult};
 pub(crate) use self::lock_waits::LockRequest;
 use self::lock_waits::LockWaits;

@@ -19,9 +19,9 @@ pub struct GcMetrics {
     /// Regions given up half-way, to be tried again.
     pub(super) given_up: IntCounter,
     /// Records looked at.
-    pub(super) seen: IntCounter,
+    pub(crate) seen: IntCounter,
     /// Records removed.
-    pub(super) removed: IntCounter,
+    pub(crate) removed: IntCounter,
     /// Bytes of the batches that removed them.
     pub(super) batch_bytes: IntCounter,
 }

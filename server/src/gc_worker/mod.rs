@@ -9,8 +9,9 @@
 //! ```
 //!
 //! What goes is replicated as an ordinary write, so that replicas stay equal byte by byte, and any of them can be held
-//! against the others. Turns read only the ranges whose summaries allow for garbage. Afterwards the worker reads what
-//! has no summary yet, in followers too, so that a new leader need not read its whole region.
+//! against the others. Turns run off the request threads, and read only the ranges whose summaries allow for garbage.
+//! Beyond a small budget, they skip ranges with little garbage. Afterwards the worker reads what has no summary yet, in
+//! followers too, so that a new leader need not read its whole region.
 //!
 //! | file | what |
 //! | --- | --- |
@@ -38,7 +39,10 @@ use self::ended::Ended;
 pub use self::ended::EndedOptions;
 use self::known::Known;
 pub use self::metrics::GcMetrics;
-use crate::executor::{ExecuteError, Executor, GcTurn};
+use crate::executor::{ExecuteError, Executor, GcEffort, GcTurn};
+
+/// The number of turns that a visit may spend on little garbage. A small store therefore keeps no garbage at all.
+const THOROUGH_TURNS_MAX: u64 = 4;
 
 /// How garbage collection goes about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,14 +129,17 @@ impl<E: Engine> GcWorker<E> {
         }
         let regions = self.executor.raftstore().regions();
         self.known.keep_only(&regions);
-        let due: Vec<&RegionStatus> = regions
+        let thorough_records_max = THOROUGH_TURNS_MAX.saturating_mul(self.options.records_max as u64);
+        let mut budget = if self.executor.raftstore().is_any_disk_low() { u64::MAX } else { thorough_records_max };
+        let due: Vec<_> = regions
             .iter()
-            .filter(|status| status.state.role == Role::Leader && self.is_due(status, safe_point))
+            .filter(|status| status.state.role == Role::Leader && !self.known.is_collected(status, safe_point))
+            .filter_map(|status| Some((status, self.effort(status, safe_point, &mut budget)?)))
             .collect();
-        for (done, status) in due.iter().enumerate() {
+        for (done, (status, effort)) in due.iter().enumerate() {
             self.metrics.regions_due.set(i64::try_from(due.len() - done).unwrap_or(i64::MAX));
             // It is tried again with the next visit: the leader, the range or the load is another one now.
-            if self.gc(status, safe_point).await.is_err() {
+            if self.gc(status, safe_point, *effort).await.is_err() {
                 self.metrics.given_up.inc();
             }
         }
@@ -141,11 +148,19 @@ impl<E: Engine> GcWorker<E> {
         self.summarize(&regions, safe_point).await;
     }
 
-    /// True if the region may have garbage. Reads no data, and does not wake the region.
-    fn is_due(&self, status: &RegionStatus, safe_point: Timestamp) -> bool {
-        let view = self.executor.raftstore().engine().view();
-        !self.known.is_collected(status, safe_point)
-            && Wanted::Garbage(safe_point.0).runs(&view, status.state.region.range()).next().is_some()
+    /// Chooses [`GcEffort::All`] if the records to read fit into `budget`, and subtracts them. Returns `None` if there
+    /// is nothing to read. Reads no data, and does not wake the region.
+    fn effort(&self, status: &RegionStatus, safe_point: Timestamp, budget: &mut u64) -> Option<GcEffort> {
+        let (view, range) = (self.executor.raftstore().engine().view(), status.state.region.range());
+        let mut runs = Wanted::Garbage(safe_point.0).runs(&view, range).peekable();
+        runs.peek()?;
+        match runs.try_fold(*budget, |left, run| left.checked_sub(run.records())) {
+            Some(left) => {
+                *budget = left;
+                Some(GcEffort::All)
+            }
+            None => Wanted::MuchGarbage(safe_point.0).runs(&view, range).next().map(|_| GcEffort::Worthwhile),
+        }
     }
 
     /// Reads the ranges that have no summary, until the next visit is due.
@@ -159,9 +174,14 @@ impl<E: Engine> GcWorker<E> {
                     return;
                 }
                 let (began, records_max) = (Instant::now(), self.options.records_max as u64);
-                let step = summarize(&engine.view(), KeyRange::new(&start, range.end), records_max);
+                let (view, end) = (engine.view(), range.end.to_vec());
+                if Wanted::Unsummarized.runs(&view, KeyRange::new(&start, &end)).next().is_none() {
+                    tokio::task::coop::consume_budget().await;
+                    break;
+                }
+                let read = crate::blocking::run(move || summarize(&view, KeyRange::new(&start, &end), records_max));
                 // The range stays without a summary, so whoever needs its data gets the error.
-                let Ok((seen, rest)) = step else {
+                let Ok(Ok((seen, rest))) = read.await else {
                     self.metrics.given_up.inc();
                     break;
                 };
@@ -170,7 +190,6 @@ impl<E: Engine> GcWorker<E> {
                 if seen > 0 {
                     sleep(self.rest_after(began.elapsed())).await;
                 }
-                tokio::task::coop::consume_budget().await;
             }
         }
     }
@@ -202,7 +221,7 @@ impl<E: Engine> GcWorker<E> {
     }
 
     /// Removes a region's garbage, turn by turn, except where it is being restored.
-    async fn gc(&mut self, status: &RegionStatus, safe_point: Timestamp) -> Result<(), ExecuteError> {
+    async fn gc(&mut self, status: &RegionStatus, safe_point: Timestamp, effort: GcEffort) -> Result<(), ExecuteError> {
         let region = &status.state.region;
         let mut turn = GcTurn {
             region: region.region_id(),
@@ -222,7 +241,7 @@ impl<E: Engine> GcWorker<E> {
             if std::mem::replace(&mut last_restore, restore) != restore {
                 turn.position = GcPosition::default();
             }
-            let result = self.executor.gc_within(&mut turn, Some(part)).await?;
+            let result = self.executor.gc_within(&mut turn, Some(part), effort).await?;
             self.metrics.seen.inc_by(result.seen);
             self.metrics.removed.inc_by(result.removed);
             self.metrics.batch_bytes.inc_by(result.batch_bytes);

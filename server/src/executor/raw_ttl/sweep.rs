@@ -75,7 +75,8 @@ impl<E: Engine> Executor<E> {
         let context = RequestContext { region_id: turn.region, ..RequestContext::default() };
         let Found { ended, resume_at, mut result } = {
             let (view, _) = self.view_of_version(&context, turn.version).await?;
-            self.checked(look(&view.view, &view.region.range(), turn))?
+            let turn = turn.clone();
+            self.read_in_background(move || look(&view.view, &view.region.range(), &turn)).await?
         };
         if !ended.is_empty() {
             result.removed = self.remove_if_ended(&context, turn, &ended).await?;

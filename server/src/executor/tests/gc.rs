@@ -6,6 +6,7 @@ use std::sync::Arc;
 use nokv_engine::{Cf, Cursor as _, Engine as _, KeyRange, MemoryEngine, ReadView as _};
 use nokv_percolator::{
     BatchGet, CheckTxnStatus, Commit, CommitBy, Get, Key, KeyError, Prewrite, ReadPoint, Timestamp, TxnStatus,
+    WriteKind, WriteRecord,
 };
 use nokv_proto::nokvpb::{restore_job::Phase, restore_step_request::Step};
 use nokv_proto::version::Version;
@@ -156,4 +157,37 @@ async fn garbage_is_collected_around_a_range_that_is_being_restored() {
     rig.executor.raise_safe_point(&context(1), Timestamp(70)).await.unwrap();
     gc_worker(&rig).visit().await;
     assert_eq!(rig.records(), [21, 41, 31, 61]);
+}
+
+#[tokio::test]
+async fn a_large_region_is_read_only_where_garbage_is_a_tenth_or_old() {
+    const KEYS: u64 = 40_000;
+    let rig = Rig::start(ExecutorOptions::default()).await;
+    let put = |numbers: &mut dyn Iterator<Item = u64>, ts: u64| {
+        let record = WriteRecord::commit(WriteKind::Put, Timestamp(ts - 1), Some(b"value")).encode();
+        let mut batch = nokv_engine::WriteBatch::new();
+        for number in numbers {
+            batch.put(Cf::Write, &Key::encode(format!("a{number:05}").as_bytes()).append_ts(Timestamp(ts)), &record);
+        }
+        rig.write_directly(&batch);
+    };
+    let (metrics, options) = (Arc::new(GcMetrics::default()), GcOptions { busy_percent: 100, ..GcOptions::default() });
+    let mut gc_worker = GcWorker::new(rig.executor.clone(), options, metrics.clone());
+    // Returns the records that were read, and those that were removed.
+    let mut visit = async |safe_point| {
+        let before = (metrics.seen.get(), metrics.removed.get());
+        rig.executor.raise_safe_point(&context(1), safe_point).await.unwrap();
+        gc_worker.visit().await;
+        (metrics.seen.get() - before.0, metrics.removed.get() - before.1)
+    };
+    put(&mut (0..KEYS), 10);
+    assert!(matches!(visit(Timestamp(20)).await, (KEYS.., 0)));
+    put(&mut (0..KEYS).step_by(16), 30);
+    assert_eq!(visit(Timestamp(40)).await, (0, 0), "a sixteenth is garbage");
+    put(&mut (0..2_048), 50);
+    let (seen, removed) = visit(Timestamp(60)).await;
+    assert!(removed >= 2_048 && seen < 3 * removed, "{seen} records were read to remove {removed}");
+    assert_eq!(visit(Timestamp(70)).await, (0, 0), "the ranges are not read again");
+    visit(Timestamp(70).later(6 * 3_600_000)).await;
+    assert_eq!(rig.records().len() as u64, KEYS);
 }

@@ -16,6 +16,13 @@ pub trait Engine: Clone + Debug + Send + Sync + 'static {
     /// A consistent, immutable view of everything written so far, in all column families.
     fn view(&self) -> Self::View;
 
+    /// A view whose reads fail rather than read a file, or `None` if the engine has no files. Use it only to learn
+    /// whether a read would wait for the disk: its results may be wrong, and its errors do not affect the engine.
+    #[doc(hidden)]
+    fn probe_view(&self) -> Option<Self::View> {
+        None
+    }
+
     /// The newest value of `key`, or `None`. For a single read, this is cheaper than taking a view.
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>>;
 

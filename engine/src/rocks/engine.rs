@@ -109,6 +109,10 @@ impl Engine for RocksEngine {
         RocksView::new(Arc::clone(&self.shared))
     }
 
+    fn probe_view(&self) -> Option<RocksView> {
+        Some(self.view().into_probe())
+    }
+
     fn get(&self, cf: Cf, key: &[u8]) -> Result<Option<Bytes>> {
         if let Some(found) = self.shared.published.read().now.get(cf, key) {
             return Ok(found);

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{DB, DBRawIterator, ReadOptions, Snapshot};
+use rocksdb::{DB, DBRawIterator, ReadOptions, ReadTier, Snapshot};
 
 use super::cursor::{DiskCursor, RocksCursor};
 use super::engine::Shared;
@@ -26,6 +26,8 @@ pub struct RocksView {
     pinned: Arc<Pinned>,
     /// The locks and apply states as of the snapshot.
     buffer: WriteBackBuffer,
+    /// See [`Engine::probe_view`](crate::Engine::probe_view).
+    is_probe: bool,
 }
 
 /// A snapshot and its database.
@@ -55,7 +57,20 @@ impl RocksView {
         #[allow(unsafe_code)]
         let db: &'static DB = unsafe { &*db };
         let ((snapshot, buffer), moment) = shared.read_cache.around(|| shared.snapshot_with_buffer(db));
-        Self { pinned: Arc::new(Pinned { snapshot, db, moment, shared }), buffer }
+        Self { pinned: Arc::new(Pinned { snapshot, db, moment, shared }), buffer, is_probe: false }
+    }
+
+    pub(super) fn into_probe(mut self) -> Self {
+        self.is_probe = true;
+        self
+    }
+
+    fn options(&self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        if self.is_probe {
+            options.set_read_tier(ReadTier::BlockCache);
+        }
+        options
     }
 }
 
@@ -114,22 +129,22 @@ impl ReadView for RocksView {
             return Ok(found);
         }
         let Some(family) = self.pinned.shared.family_if_any(cf) else { return Ok(None) };
-        let value = self.pinned.snapshot.get_pinned_cf(family, key).map_err(from_rocks)?;
+        let value = self.pinned.snapshot.get_pinned_cf_opt(family, key, self.options()).map_err(from_rocks)?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<RocksCursor<'_>> {
-        Ok(self.cursor_with(cf, range, ReadOptions::default()))
+        Ok(self.cursor_with(cf, range, self.options()))
     }
 
     fn walk(&self, cf: Cf, range: KeyRange<'_>) -> Result<RocksCursor<'_>> {
-        let mut options = ReadOptions::default();
+        let mut options = self.options();
         options.fill_cache(false);
         Ok(self.cursor_with(cf, range, options))
     }
 
     fn impatient_cursor(&self, cf: Cf, range: KeyRange<'_>) -> Result<RocksCursor<'_>> {
-        let mut options = ReadOptions::default();
+        let mut options = self.options();
         options.set_max_skippable_internal_keys(SKIPPED_ENTRIES_MAX);
         let mut cursor = self.cursor_with(cf, range, options);
         if let RocksCursor::Disk(cursor) = &mut cursor {
@@ -139,7 +154,7 @@ impl ReadView for RocksView {
     }
 
     fn find_record<T>(&self, range: KeyRange<'_>, pick: impl FnMut(&[u8], &[u8]) -> Option<T>) -> Result<Option<T>> {
-        if !kept_iterator::is_keeping() || !prefix::is_shared(range.start, range.end) {
+        if self.is_probe || !kept_iterator::is_keeping() || !prefix::is_shared(range.start, range.end) {
             return find_by_cursor(self, range, pick);
         }
         let kept = kept_iterator::take().filter(|kept| kept.serves(&self.pinned));
@@ -150,7 +165,8 @@ impl ReadView for RocksView {
     }
 
     fn cache(&self) -> Option<CacheView<'_>> {
-        Some(self.pinned.shared.read_cache.view(self.pinned.moment))
+        // A probe must not fill the read cache: RocksDB returns an empty value for a key in a table that is not open.
+        (!self.is_probe).then(|| self.pinned.shared.read_cache.view(self.pinned.moment))
     }
 }
 
@@ -174,5 +190,30 @@ impl Drop for RocksView {
 impl fmt::Debug for RocksView {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RocksView").field("sequence", &self.pinned.snapshot.sequence_number()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cursor as _, Engine as _, RocksEngine, RocksOptions, WriteBatch};
+
+    #[test]
+    fn a_probe_fails_until_another_view_has_loaded_the_blocks() {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+        let mut batch = WriteBatch::new();
+        [Cf::Raw, Cf::Write].into_iter().for_each(|cf| batch.put(cf, b"key", b"value"));
+        engine.write(&batch, false).unwrap();
+        let reads = |view: RocksView| {
+            let seek = view.cursor(Cf::Write, KeyRange::ALL).unwrap().seek(b"key");
+            [view.get(Cf::Raw, b"key").is_ok(), seek.is_ok()]
+        };
+        assert_eq!(reads(engine.probe_view().unwrap()), [true; 2], "the write buffers have the keys");
+        engine.flush().unwrap();
+        assert_eq!(reads(engine.probe_view().unwrap()), [false; 2]);
+        assert_eq!([reads(engine.view()), reads(engine.probe_view().unwrap())], [[true; 2]; 2]);
+        assert!(engine.probe_view().unwrap().cache().is_none());
+        engine.write(&batch, true).unwrap();
     }
 }

@@ -6,6 +6,7 @@ mod advertise;
 mod backup_locations;
 mod bench;
 mod changes;
+mod cold_reads;
 mod commit_order;
 mod degraded;
 mod directories;

@@ -47,6 +47,12 @@ pub trait WriteCommand: Send + Sync {
         std::iter::empty()
     }
 
+    /// The keys whose commit records the command is likely to read. They are prefetched if the disk is slow.
+    #[doc(hidden)]
+    fn checked_keys(&self, _known: KnownRecords<'_>) -> impl Iterator<Item = &Key> {
+        self.keys().filter(|_| self.reads())
+    }
+
     /// The command's effect on its transaction, for statistics. `view` is the view from which `reply` was computed.
     fn progress<V: ReadView>(&self, _view: &V, _reply: &Self::Reply) -> TxnProgress {
         TxnProgress::default()

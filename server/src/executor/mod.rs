@@ -29,6 +29,7 @@ mod activity;
 mod admission;
 mod budget;
 mod changed_keys;
+mod cold_reads;
 mod command;
 #[doc(hidden)]
 pub mod commit_failpoints;
@@ -200,6 +201,7 @@ pub struct Executor<E: Engine> {
     raw_slots: Arc<raw_slots::RawSlots>,
     cluster: Cluster,
     read_pool: ReadPool,
+    cold_reads: Arc<cold_reads::ColdReads>,
     options: ExecutorOptions,
     activity: Arc<Activity>,
     wall_clock_ms: WallClock,
@@ -234,6 +236,7 @@ impl<E: Engine> Executor<E> {
             raw_slots: Arc::default(),
             cluster: Cluster::default(),
             read_pool: ReadPool::default(),
+            cold_reads: Arc::default(),
             options,
             activity: Arc::default(),
             wall_clock_ms: Arc::new(unix_ms),
@@ -359,6 +362,7 @@ impl<E: Engine> Clone for Executor<E> {
             raw_slots: self.raw_slots.clone(),
             cluster: self.cluster.clone(),
             read_pool: self.read_pool.clone(),
+            cold_reads: self.cold_reads.clone(),
             options: self.options,
             activity: self.activity.clone(),
             wall_clock_ms: self.wall_clock_ms.clone(),

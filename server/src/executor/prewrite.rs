@@ -260,6 +260,14 @@ impl WriteCommand for Prewrite {
         changes.map(|mutation| &mutation.key)
     }
 
+    fn checked_keys(&self, known: KnownRecords<'_>) -> impl Iterator<Item = &Key> {
+        let checked = self.mutations.iter().filter(move |mutation| {
+            matches!(mutation.op, MutationOp::Insert(_) | MutationOp::CheckNotExists)
+                || (mutation.guard == KeyGuard::Prewrite && known.may_reach(&mutation.key, self.start_ts))
+        });
+        checked.map(|mutation| &mutation.key)
+    }
+
     fn progress<V: ReadView>(&self, _: &V, reply: &PrewriteReply) -> TxnProgress {
         TxnProgress::of_prewrite(self, reply)
     }

@@ -78,6 +78,7 @@ impl<E: Engine> Executor<E> {
         space: RawSpace,
         key: &[u8],
     ) -> Result<Option<(Bytes, u64)>, ExecuteError> {
+        self.prefetch_raw(space, &[key]).await;
         let mut answer = self.response_memory();
         answer.room().await?;
         let view = self.view_to_read_raw(context, || once(key), |_| Ok(())).await?;
@@ -134,6 +135,8 @@ impl<E: Engine> Executor<E> {
         let view = self.raw_view_to_scan(context, space, range).await?;
         let bytes_before = answer.bytes();
         let steps = RawScanning { steps: self.raw_steps(view, space, range), key_only, pairs: Vec::new() };
+        self.prefetch_raw_scan(space, &steps.steps.rest).await;
+        answer.room().await?;
         let RawScanning { steps: RawSteps { view, .. }, pairs, .. } = self.run_steps(steps, answer).await?;
         let set_out = pairs.first().map_or(view.region.start_key.clone(), |(key, _)| space.kept(key.clone()));
         view.load().scanned(pairs.len(), answer.bytes() - bytes_before, &set_out);
@@ -204,7 +207,7 @@ impl<V: ReadView> Steps for RawScanning<V> {
 }
 
 /// A part of a scan, as of `now_ms`, and the bound from which to go on if `bytes_max` ended it.
-fn raw_step<V: ReadView>(
+pub(super) fn raw_step<V: ReadView>(
     view: &V,
     (space, now_ms): (RawSpace, u64),
     range: &RawRange,

@@ -38,6 +38,7 @@ impl<E: Engine> Executor<E> {
         keys: &[Bytes],
     ) -> Result<Vec<RawPair>, ExecuteError> {
         let all = || keys.iter().map(|key| &key[..]);
+        self.prefetch_raw(space, keys).await;
         let mut answer = self.response_memory();
         answer.room().await?;
         let view = self.view_to_read_raw(context, all, |_| Ok(())).await?;

@@ -112,6 +112,7 @@ impl<E: Engine> Authorized<'_, E> {
         Get { key, mut read }: Get,
         deleted_after: Timestamp,
     ) -> Result<Reply<Option<Found>>, Rejection> {
+        self.prefetch_values(std::slice::from_ref(&key), &read).await;
         let mut response = self.response_memory();
         response.room().await?;
         let view = match self.view_to_read(context, &mut read, ReadKeys::One(&key)).await? {
@@ -155,6 +156,7 @@ impl<E: Engine> Authorized<'_, E> {
         context: &RequestContext,
         mut command: BatchGet,
     ) -> Result<Reply<Vec<Pair>>, Rejection> {
+        self.prefetch_values(&command.keys, &command.read).await;
         let mut response = self.response_memory();
         response.room().await?;
         let view = match self.view_to_read(context, &mut command.read, ReadKeys::Many(&command.keys)).await? {
@@ -201,6 +203,8 @@ impl<E: Engine> Authorized<'_, E> {
             (range, then) = (first, parts.pop());
         }
         let rest = RegionScan { lower: range.0, upper: range.1, ..scan };
+        self.prefetch_scan(&rest).await;
+        response.room().await?;
         let steps = Scanning { view, rest, then, step_bytes: self.options.read_step_bytes, pairs: Vec::new() };
         let scanned = self.run_steps(steps, &mut response).await;
         let Scanning { view, rest, mut pairs, .. } = self.report_missing_value(context.region_id, scanned)?;

@@ -107,6 +107,7 @@ impl<E: Engine> Authorized<'_, E> {
     /// Runs a command through all steps of a write: admit, latch, take a read view, decide, propose, respond.
     pub(super) async fn run<P: Plan>(&self, context: &RequestContext, plan: &mut P) -> Result<ReplyOf<P>, Rejection> {
         let AdmittedCommand { charge, lost_keys } = self.admit_command(context, plan.command()).await?;
+        self.prefetch_conflicts(context.region_id, plan.command()).await;
         plan.admitted(self, context.region_id).await;
         let (latches, pass, basis) = self.latch_and_view(context, plan, lost_keys).await?;
         let Decision { outcome: Outcome { batch, reply }, held, chosen_ts } = self.decide(context, plan, &basis)?;

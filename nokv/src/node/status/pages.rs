@@ -52,7 +52,7 @@ impl<E: Engine> Pages<E> {
         let registry = Registry::new();
         let collectors = executor.raftstore().metrics().collectors().into_iter();
         let collectors = collectors.chain(calls.collectors()).chain(gc.collectors());
-        for collector in collectors.chain(executor.read_pool().collectors()) {
+        for collector in collectors.chain(executor.read_collectors()) {
             registry.register(collector).expect("names and labels are constant and differ from each other");
         }
         Self {

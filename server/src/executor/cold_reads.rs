@@ -5,8 +5,9 @@
 //!            └─ miss ─► run the lookup on another thread, which loads its blocks ──► the request runs as usual
 //! ```
 //!
-//! The results of both lookups are discarded, so a prefetch cannot change a response. A miss that the page cache serves
-//! is cheaper than changing threads. Therefore only a sample of the requests is probed until misses are slow.
+//! The results of both lookups are discarded, so a prefetch cannot change a response. A prefetch costs about 25 µs of
+//! CPU time, which does not pay for the page cache or a local SSD. Only a sample of the requests is therefore probed
+//! until misses are slow.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -25,9 +26,10 @@ use super::raw::{RawRange, raw_step};
 use super::{Executor, RawSpace, RegionScan, WriteCommand};
 
 /// All requests are probed while the mean duration of a miss is at least this number of microseconds.
-const SLOW_US: u32 = 100;
-/// A longer miss counts as this long, so that one preempted thread has a short effect.
-const SAMPLE_US_MAX: u32 = 2_000;
+const SLOW_US: u32 = 300;
+/// A longer miss counts as this long. On a busy machine, a few misses wait for a core for milliseconds, and must not
+/// make a fast disk look slow.
+const SAMPLE_US_MAX: u32 = 1_000;
 /// One of this many requests of a thread is always probed.
 const SAMPLE_EVERY: u32 = 64;
 /// The maximum number of prefetches in flight, and therefore of their threads.
@@ -196,7 +198,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn all_requests_are_probed_only_after_a_slow_miss() {
+    async fn all_requests_are_probed_only_after_several_slow_misses() {
         let reads = ColdReads::default();
         let probed = |requests| (0..requests).filter(|_| reads.should_probe()).count();
         assert_eq!(probed(640), 10);
@@ -207,8 +209,12 @@ mod tests {
             0
         };
         reads.load(1, slow_miss).await;
+        assert_eq!(probed(640), 10);
+        for _ in 0..8 {
+            reads.load(1, slow_miss).await;
+        }
         assert_eq!(probed(640), 640);
         probed(6_400);
-        assert_eq!(probed(640), 10, "the slow miss is forgotten");
+        assert_eq!(probed(640), 10, "the slow misses are forgotten");
     }
 }

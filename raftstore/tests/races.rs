@@ -7,7 +7,7 @@ use nokv_engine::{PressureCause, WritePressure};
 use nokv_proto::metapb::{Peer, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_raftstore::apply::ApplyTask;
-use nokv_raftstore::merge::{Cause, Claim, MergeOutcome, Source};
+use nokv_raftstore::merge::{Cause, Claim, FrozenPeer, MergeOutcome, Source};
 use nokv_raftstore::message::StoreMessage;
 use nokv_raftstore::records::decode_hard_state;
 use nokv_raftstore::{Config, MemberChange, StoreError};
@@ -275,6 +275,21 @@ fn an_abandoned_snapshot_does_not_release_a_source_that_a_log_has_claimed() {
     node.parts.store.collect(now, &mut Default::default()).unwrap();
     node.parts.store.handle(StoreMessage::UnfreezePeer(source), now).unwrap();
     assert!(node.parts.store.peers().any(|peer| peer.region_id() == source && peer.is_merging()));
+}
+
+/// The source reports that it is frozen only after the target has dropped the snapshot that claimed it.
+#[test]
+fn a_source_that_the_log_has_merged_is_not_cleared_by_a_later_snapshot() {
+    let mut cluster = cluster_split_at(&[b"m"]);
+    cluster.run(Duration::from_millis(50));
+    let source = cluster.node(3).state(2);
+    let frozen =
+        Box::new(FrozenPeer { region: source.region.as_ref().clone(), me: source.peer, log_first: 0, log_last: 0 });
+    cluster.node(3).send(StoreMessage::PeerFrozen { target: RegionId(1), frozen, by_log: false });
+    let _outcome = cluster.node(1).merge(2, 1);
+    cluster.run(Duration::from_millis(200));
+    assert!(cluster.node(3).find(2).is_none());
+    assert!(cluster.node(3).parts.store.peers().all(|peer| peer.frozen_sources().is_empty()));
 }
 
 /// A crash may keep the new region's log and lose the data that says that it exists.

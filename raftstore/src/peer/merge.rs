@@ -129,6 +129,11 @@ impl Peer {
         }
     }
 
+    /// The log has merged `source`, so a later snapshot must not clear the range that `source` was frozen with.
+    pub(crate) fn forget_frozen(&mut self, source: RegionId) {
+        self.merging.frozen.retain(|frozen| frozen.region.region_id() != source);
+    }
+
     /// As target of a snapshot: the replicas that give way to it.
     pub fn frozen_sources(&self) -> Vec<RegionId> {
         self.merging.frozen.iter().map(|frozen| frozen.region.region_id()).collect()

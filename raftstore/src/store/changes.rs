@@ -113,6 +113,7 @@ impl Store {
             size.add(added.unwrap_or_default());
             size.guess(added.and(size.get()));
             peer.set_region(region.clone());
+            peer.forget_frozen(source.region_id());
         }
         let successor = Successor { region: id, version: region.epoch().version };
         self.notify(source.region_id(), StoreMessage::Merged(source.region_id(), successor));

@@ -11,7 +11,7 @@ use nokv_engine::{
     Cf, Engine, Importer, KeyRange, MemoryEngine, MemoryView, RaftLog as _, RangeEstimate, Result, SeparateRaftLog,
     SharedRaftLog, WriteBatch,
 };
-use nokv_raftstore::{Config, Proposal, Raftstore, RegionExt as _};
+use nokv_raftstore::{Config, Proposal, Raftstore, RegionExt as _, RunningStore};
 use nokv_transport::memory::MemoryNetwork;
 use nokv_transport::{RegionId, StoreId};
 
@@ -73,6 +73,17 @@ fn wait_until(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
+/// Repeats the write if an election on a loaded machine fails it.
+fn put_until_applied(stores: &[(Raftstore<Stalling>, RunningStore)], id: u64, key: &[u8], value_bytes: usize) {
+    wait_until("a write", || {
+        let (store, region, term) = leader_of(stores, id);
+        let mut batch = WriteBatch::new();
+        batch.put(Cf::Raw, key, &vec![7; value_bytes]);
+        let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
+        block_on(store.propose(proposal)).is_ok()
+    });
+}
+
 #[test]
 fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
     let (network, clock) = (MemoryNetwork::instant(), Arc::new(RealClock(Instant::now())));
@@ -86,16 +97,7 @@ fn the_backlog_of_one_region_makes_a_follower_drop_the_entries_of_another() {
         let log = Arc::new(SharedRaftLog::new(engine.clone()));
         start_on((Stalling(engine, Arc::default(), Arc::default()), log), store, &network, &clock, config)
     });
-    let put = |id: u64, key: &[u8]| loop {
-        let (store, region, term) = leader_of(&stores, id);
-        let mut batch = WriteBatch::new();
-        batch.put(Cf::Raw, key, &vec![7; if id == 1 { VALUE_BYTES } else { 10 }]);
-        let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
-        match block_on(store.propose(proposal)) {
-            Ok(()) => return,
-            Err(error) => assert!(clock.0.elapsed() < Duration::from_secs(120), "{error}"),
-        }
-    };
+    let put = |id, key: &[u8]| put_until_applied(&stores, id, key, if id == 1 { VALUE_BYTES } else { 10 });
     let [.., (slow, _)] = &stores;
     let status = |id| slow.region(RegionId(id)).expect("it stays");
     let has = |key: &[u8]| slow.engine().get(Cf::Raw, key).expect("a sound disk").is_some();
@@ -164,15 +166,7 @@ fn a_region_applies_writes_while_another_ingests_a_snapshot() {
         let log = Arc::new(SharedRaftLog::new(engine.clone()));
         start_on((Stalling(engine, Arc::default(), Arc::default()), log), store, &network, &clock, config)
     });
-    let put = |id: u64, key: &[u8]| loop {
-        let (store, region, term) = leader_of(&stores, id);
-        let mut batch = WriteBatch::new();
-        batch.put(Cf::Raw, key, b"value");
-        let proposal = Proposal { region_id: RegionId(id), term, epoch: region.epoch(), batch, held: Box::new(()) };
-        if block_on(store.propose(proposal)).is_ok() {
-            return;
-        }
-    };
+    let put = |id, key: &[u8]| put_until_applied(&stores, id, key, 10);
     let [(first, _), (second, _), (slow, _)] = &stores;
     [1, 2].into_iter().for_each(|store| network.partition(StoreId(store), StoreId(3)));
     (0..60).for_each(|number| put(1, &[b'a', number]));

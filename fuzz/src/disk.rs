@@ -199,6 +199,9 @@ pub fn store_records(input: &[u8]) {
         assert_eq!(again, input);
         assert!(nokv_engine::recode_summaries(input, 0).is_some());
     }
+    if let Some(again) = nokv_server::auto_split::recode_size_record(input) {
+        assert!(input.starts_with(&again));
+    }
     if let Some(marks) = decode_watermark(input) {
         assert_eq!(encode_watermark(&marks), input);
     }
@@ -235,7 +238,8 @@ pub fn store_record_examples() -> Vec<Vec<u8>> {
     let retirement = Retirement { stage: Stage::Released, peer_floor: PeerId(70) }.encode();
     let others = [apply.encode().to_vec(), retirement, encode_hard_state(&initial_hard_state()).to_vec()];
     let summaries = [[0; 4].as_slice(), &[1; 32], b"\0\0\0\x01k", &[2; 32]].concat();
-    encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7]), summaries]).collect()
+    let size = [vec![1], [3u64, 50_000, 50, 51].map(u64::to_le_bytes).concat()].concat();
+    encoded.into_iter().chain(others).chain([encode_watermark(&[900, 5, 629, 7]), summaries, size]).collect()
 }
 
 /// A region's marks, and the log entries that change them: whatever an entry makes of the marks can be stored.

@@ -35,6 +35,7 @@ use tokio::sync::watch;
 use self::bounds::{decodable_keys, is_decodable, keys_by_size};
 use self::by_load::{Verdict, split_key_by_load};
 use self::sizes::Sizes;
+pub use self::sizes::recode_size_record;
 use crate::admin::{AdminError, RegionAdmin, SplitKey};
 
 /// When regions are split, and how often it is looked.

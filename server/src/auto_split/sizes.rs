@@ -28,6 +28,9 @@ const RECOUNT_LITTLE_AFTER: Duration = Duration::from_hours(7 * 24);
 const COUNTED_MAX: RegionSize = RegionSize { bytes: 2 << 30, records: 20_000_000 };
 /// The growth of a small replica after which its size is stored again.
 const UNSTORED_BYTES_MAX: u64 = 1 << 20;
+const UNSTORED_RECORDS_MAX: u64 = 256;
+/// A leader waits a second for each this many bytes between two counts, even if it deletes ranges all the time.
+const COUNTED_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// What is stored about a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,7 +118,9 @@ impl<E: Engine> Sizes<E> {
         let written = (size.records + 1).saturating_sub(replica.counted_records);
         let wait = match written {
             0 => return false,
-            _ if replica.counted_records == 0 && status.state.role == Role::Leader => Duration::ZERO,
+            _ if replica.counted_records == 0 && status.state.role == Role::Leader => {
+                Duration::from_secs(size.bytes / COUNTED_BYTES_PER_SECOND)
+            }
             _ if written >= replica.counted_records / 2 => RECOUNT_AFTER,
             _ => RECOUNT_LITTLE_AFTER,
         };
@@ -190,16 +195,23 @@ impl<E: Engine> Sizes<E> {
     }
 }
 
+/// Decodes the value of a size record and encodes it again, for the fuzzer.
+#[doc(hidden)]
+pub fn recode_size_record(value: &[u8]) -> Option<Vec<u8>> {
+    Record::decode(&key_of(RegionId(1)), value).map(|(_, record)| record.encode())
+}
+
 fn key_of(region: RegionId) -> Vec<u8> {
     [[RECORD_KIND].as_slice(), &region.0.to_be_bytes()].concat()
 }
 
 impl Record {
-    /// True if `new` differs only by a growth of at most a sixteenth, or of [`UNSTORED_BYTES_MAX`].
+    /// True if `new` differs only by a growth of at most a sixteenth, or by a small growth.
     fn is_close_to(&self, new: &Self) -> bool {
         let growth_max = (self.size.bytes / 16).max(UNSTORED_BYTES_MAX);
         (self.version, self.counted_records) == (new.version, new.counted_records)
             && self.size.bytes.abs_diff(new.size.bytes) <= growth_max
+            && self.size.records.abs_diff(new.size.records) <= (self.size.records / 16).max(UNSTORED_RECORDS_MAX)
     }
 
     fn encode(&self) -> Vec<u8> {

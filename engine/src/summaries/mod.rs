@@ -47,8 +47,8 @@ pub enum Wanted {
     After(u64),
     /// Keys with garbage at this safe point.
     Garbage(u64),
-    /// Keys with garbage at this safe point, in ranges where that garbage may be a tenth of the records, or has waited
-    /// for six hours. Unlike the other variants, this one misses keys. The reader must remove the garbage that it sees.
+    /// Keys with garbage at this safe point, in ranges where that garbage may be a tenth of the records, or is six
+    /// hours below it. Unlike the other variants, this one misses keys. The reader must remove the garbage it sees.
     MuchGarbage(u64),
     /// Keys in ranges that were never read, or have grown much since.
     Unsummarized,

@@ -252,7 +252,9 @@ impl<E: Engine> GcWorker<E> {
                 parts.pop();
             }
         }
-        self.known.collected(status, safe_point);
+        if effort == GcEffort::All {
+            self.known.collected(status, safe_point);
+        }
         self.metrics.regions.inc();
         Ok(())
     }

@@ -73,7 +73,12 @@ impl Traffic {
 
     pub(super) fn seen(&self, read: Read) {
         self.sites.world(read.call.side).note(format_args!("read at {}: {:?}", read.version, read.ledgers));
-        self.history.lock().reads.push(read);
+        // A stale read asks no leader. A follower that has missed the start of replication answers it from the
+        // cluster's own, empty history, up to a timestamp that it has resolved before that start.
+        let is_empty = read.ledgers.values().flat_map(Entries::values).all(|entry| entry.writes == 0);
+        if !is_empty || read.call.side == Side::East || read.call.at > *self.unmarked_until.lock() {
+            self.history.lock().reads.push(read);
+        }
     }
 
     async fn compare(&self, call: Call, client: &Client, other: &Client) -> Result<(), Error> {

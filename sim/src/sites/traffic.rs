@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use nokv_client::{Error, ErrorCode};
 use nokv_percolator::Timestamp;
+use nokv_raftstore::RegionExt as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -17,6 +18,7 @@ use crate::checkers::ledger::Entries;
 use crate::checkers::replicated::{Call, Commit, History};
 use crate::random::Random;
 use crate::workloads::Ended;
+use crate::world::Node;
 
 /// Number of ledgers that all writers share. Callers of `mutate` have one more.
 pub(super) const LEDGERS: u64 = 2;
@@ -41,14 +43,16 @@ pub(super) struct Role {
 pub(super) struct Traffic {
     pub(super) sites: Arc<Sites>,
     pub(super) history: Mutex<History>,
+    /// The last call to the west that may have reached a replica which had never applied a standby mark.
+    pub(super) unmarked_until: Mutex<Moment>,
     roles: [Mutex<Role>; 2],
     is_stopping: watch::Sender<bool>,
 }
 
 impl Traffic {
     pub(super) fn new(sites: &Arc<Sites>) -> Arc<Self> {
-        let (history, roles, is_stopping) = Default::default();
-        Arc::new(Traffic { sites: sites.clone(), history, roles, is_stopping })
+        let (history, unmarked_until, roles, is_stopping) = Default::default();
+        Arc::new(Traffic { sites: sites.clone(), history, unmarked_until, roles, is_stopping })
     }
 
     /// Sets the clients of one cluster to work.
@@ -99,7 +103,14 @@ impl Traffic {
     /// Counts an operation that is called now.
     pub(super) fn call(&self, side: Side) -> Call {
         self.sites.world(side).counts.operations.fetch_add(1, Ordering::Relaxed);
-        Call { side, at: self.moment() }
+        let at = self.moment();
+        let is_unmarked = |node: &Arc<Node>| {
+            node.handle.regions().iter().any(|it| node.handle.standby_mark(it.state.region.region_id()).epoch == 0)
+        };
+        if side == Side::West && self.sites.world(side).nodes().iter().any(is_unmarked) {
+            *self.unmarked_until.lock() = at;
+        }
+        Call { side, at }
     }
 
     /// True if the cluster has had to refuse writes ever since `call`.

@@ -94,7 +94,7 @@ impl Written {
         }
     }
 
-    /// Forgets the parts of the range deletions `known` that lie in a span of `cf` that was `compacted`, and returns
+    /// Forgets the parts of the range deletions `known` that are in a span of `cf` that was `compacted`, and returns
     /// the other parts. No range of `cf` may begin before that span.
     fn forget(&self, known: Vec<(Cf, Span)>, cf: Cf, compacted: &Span) -> Vec<(Cf, Span)> {
         let mut ranges = self.ranges.lock();

@@ -1,5 +1,6 @@
 //! Garbage collection that skips by summaries removes exactly what a full scan would, in steps of any size.
-//! A lazy collection may remove less, and changes no value. Records also arrive below the safe point, as those of a restore do.
+//! A lazy collection may remove less, and changes no value.
+//! Records also arrive below the safe point, as those of a restore do.
 
 use nokv_engine::{Cf, Engine as _, KeyRange, MemoryCursor, MemoryEngine, MemoryView, ReadView, WriteBatch};
 use nokv_percolator::{GcCommand, GcPosition, Get, Key, ReadPoint, Timestamp, WriteKind, WriteRecord};

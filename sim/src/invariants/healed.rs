@@ -1,11 +1,12 @@
 //! After all faults are over and everything had its time, nothing is left undone: every region has one leader and the
-//! replicas of its membership, all level; nobody else has one; no log has outgrown its bound; no lock is left.
+//! replicas of its membership, all level; nobody else has one; no log has outgrown its bound; no lock is left;
+//! no write is throttled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_proto::metapb::{PeerRole, Region};
-use nokv_raftstore::{RegionExt as _, RegionStatus};
+use nokv_raftstore::{RegionExt as _, RegionStatus, Role};
 use nokv_transport::{RegionId, StoreId};
 
 use super::no_lock_left;
@@ -43,6 +44,10 @@ pub fn check(world: &World) -> Result<(), String> {
         for status in shown.values() {
             let is_member = world.atlas.region(status.state.region.region_id());
             let is_member = is_member.is_some_and(|region| region.peer_on(node.store) == Some(&status.state.peer));
+            let bottleneck = node.handle.write_bottleneck(&status.state.region);
+            if let Some((store, _)) = bottleneck.filter(|_| status.state.role == Role::Leader) {
+                return Err(format!("store {} still throttles writes for store {store}", node.store));
+            }
             if !is_member {
                 let (region, peer) = (status.state.region.id, status.state.peer.id);
                 return Err(format!("store {} has peer {peer} of region {region}, a member no more", node.store));

@@ -6,7 +6,7 @@
 //! commit is accepted, and the change feeds, backups and standbys that have missed the commit are invalidated.
 //!
 //! A correct client may allocate its commit timestamp as soon as any attempt of its prewrite succeeds, on any leader.
-//! Reads after that moment must not raise the lower bound. So the store looks up the reads first, and then takes a read
+//! Later reads must not raise the lower bound. So the store looks up the reads first, and then takes a read
 //! view to confirm that no attempt has succeeded yet.
 //!
 //! A two-phase prewrite stores in its locks how far change feeds, backups and standbys have read the region, so later

@@ -2,9 +2,11 @@
 //! is recovered. Its regions are split.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_client::Timestamp;
+use nokv_engine::Engine as _;
 use nokv_proto::nokvpb::replication_record::Role;
 use nokv_raftstore::{NewRegion, RegionExt as _, SplitRequest};
 use nokv_server::maintenance::{Calls, Coordinator, Error, Situation};
@@ -17,7 +19,7 @@ use super::model::{Data, Pairs, Tenant, is_mixture};
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
 use crate::gateways::stored_key_within;
-use crate::world::{DiskCopy, Loss};
+use crate::world::{DiskCopy, Loss, Node};
 
 /// A copy of a cluster's disks, and of its model.
 pub(super) struct OldDisks {
@@ -27,6 +29,8 @@ pub(super) struct OldDisks {
     /// Its regions were marked as a standby's or as fenced.
     pub(super) is_closed: bool,
     pub(super) at: u64,
+    /// The earliest timestamp from which on the cluster may have had `data`.
+    pub(super) since: u64,
 }
 
 impl Story {
@@ -47,11 +51,17 @@ impl Story {
     }
 
     pub(super) async fn copy_disks(&mut self) -> Fallible {
+        // A copy lacks the files of received snapshots.
+        let has_imports = |node: &Arc<Node>| node.engine.imports().is_ok_and(|imports| !imports.is_empty());
+        while self.addr().world.nodes().iter().any(has_imports) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        let since = self.timeline(self.at.0).last_change();
         let (disks, data) = (DiskCopy::of(&self.addr().world)?, self.timeline(self.at.0).latest());
         let is_closed = self.has_closed_regions();
         let cluster = self.cluster_mut(self.at.0);
         cluster.old_disks =
-            Some(OldDisks { disks, data, is_standby: cluster.is_standby, is_closed, at: cluster.settled });
+            Some(OldDisks { disks, data, is_standby: cluster.is_standby, is_closed, at: cluster.settled, since });
         self.note(format_args!("the disks are copied"));
         self.write().await
     }
@@ -59,7 +69,7 @@ impl Story {
     /// Takes a copy of the disks, or puts it back.
     pub(super) async fn rewind(&mut self) -> Fallible {
         let index = self.at.0;
-        let Some(OldDisks { disks, data, is_standby, at, .. }) = self.cluster_mut(index).old_disks.take() else {
+        let Some(OldDisks { disks, data, is_standby, at, since, .. }) = self.cluster_mut(index).old_disks.take() else {
             return self.copy_disks().await;
         };
         self.begin_update().await?;
@@ -69,7 +79,8 @@ impl Story {
         self.timeline(index).end(until);
         self.addr().readers.iter().for_each(|reader| *reader.copy.lock() = None);
         for (tenant, pairs) in data {
-            self.timeline(index).change(tenant, at..=until, pairs);
+            // After an earlier return to old disks, the clock may not have reached `at` yet.
+            self.timeline(index).change(tenant, at.min(since)..=until, pairs);
         }
         if is_standby {
             self.timeline(index).end(at);

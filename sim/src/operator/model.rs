@@ -58,6 +58,11 @@ impl Timeline {
         self.spans.iter().filter_map(|(tenant, spans)| Some((*tenant, spans.last()?.pairs.clone()))).collect()
     }
 
+    /// The earliest timestamp at which the last change may have happened.
+    pub(super) fn last_change(&self) -> u64 {
+        self.spans.values().filter_map(|spans| spans.last()).map(|span| span.from).max().unwrap_or(0)
+    }
+
     /// The tenant has got these pairs at some timestamp `between` two.
     pub(super) fn change(&mut self, tenant: Tenant, between: RangeInclusive<u64>, pairs: Pairs) {
         let spans = self.spans.entry(tenant).or_default();

@@ -29,7 +29,8 @@ impl Story {
     /// Takes a copy of the disks, or puts back those of stores.
     pub(super) async fn rewind_stores(&mut self) -> Fallible {
         let index = self.at.0;
-        let Some(OldDisks { disks, data, is_standby, is_closed, at }) = self.cluster_mut(index).old_disks.take() else {
+        let Some(OldDisks { disks, data, is_standby, is_closed, at, .. }) = self.cluster_mut(index).old_disks.take()
+        else {
             return self.copy_disks().await;
         };
         sleep(RECEIPT_WITHIN).await;

@@ -84,7 +84,9 @@ async fn plain_text_is_spoken_to_whom_answers_in_it_and_until_tls_is_answered() 
     let mut first = dialled.unwrap();
     assert!(!first.is_encrypted());
     first.write_all(b"1").await.unwrap();
-    assert_eq!(port.next().await.1, b'1');
+    // The server's end stays open. Otherwise the last read below may see the end of the stream first.
+    let (_open, byte) = port.next().await;
+    assert_eq!(byte, b'1');
     // It is remembered: the next one does not ask.
     let mut second = port.dial(&tls).await.unwrap();
     second.write_all(b"2").await.unwrap();

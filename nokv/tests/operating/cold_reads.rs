@@ -4,7 +4,7 @@
 use nokv_client::Options;
 use nokv_client::blocking::Client;
 
-use crate::harness::Node;
+use crate::harness::{Node, get};
 
 #[test]
 fn cache_misses_are_prefetched_and_change_no_response() {
@@ -18,7 +18,7 @@ fn cache_misses_are_prefetched_and_change_no_response() {
     let node = Node::start(folder.path(), &flags);
     let client = connect(&node);
     let prefetches = || {
-        let metrics = node.get("/metrics").1;
+        let metrics = get(&node.status, "/metrics").1;
         metrics.lines().find_map(|line| line.strip_prefix("nokv_prefetches_total ")).unwrap().to_owned()
     };
     let reads: [(&str, &dyn Fn()); 4] = [

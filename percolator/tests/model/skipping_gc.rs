@@ -93,3 +93,10 @@ impl ReadView for Uncached {
 fn a_lazy_collection_brings_no_deleted_key_back() {
     assert!((0..50).all(lazy_collection_keeps_values));
 }
+
+#[cfg(feature = "failpoints")]
+#[test]
+fn a_lazy_collection_that_abandons_a_key_is_found() {
+    nokv_engine::failpoint::set(Some(nokv_engine::failpoint::SUMMARIES_ABANDON_KEYS));
+    assert!(!(0..50).all(lazy_collection_keeps_values));
+}

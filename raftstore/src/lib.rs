@@ -147,7 +147,7 @@ pub use pipelined::Pipelined;
 /// State of a leader's replication to a peer, in [`PeerProgress`].
 pub use raft::ProgressState;
 pub use read_delegate::{RegionStatus, RequestContext, Role};
-pub use region::{Logged, PLACEMENT_REGION, RegionExt};
+pub use region::{Logged, PLACEMENT_REGION, RegionExt, has_quorum, is_joint, voter_sets};
 pub use region_load::{LoadTotals, RegionLoad};
 pub use region_size::RegionSize;
 pub use request::{MemberChange, MembersRequest, NewRegion, PeerProgress, Proposal, SplitRequest};

@@ -346,11 +346,10 @@ pub(crate) fn conf_state(region: &Region) -> ConfState {
         let is_wanted = |peer: &&Peer| wanted.contains(&peer.role());
         region.peers.iter().filter(is_wanted).map(|peer| peer.id).collect()
     };
-    let is_joint = region.peers.iter().any(|p| matches!(p.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter));
     let mut state = ConfState::default();
     state.set_voters(ids(&[PeerRole::Voter, PeerRole::IncomingVoter]));
     state.set_learners(ids(&[PeerRole::Learner]));
-    if is_joint {
+    if crate::is_joint(region) {
         state.set_voters_outgoing(ids(&[PeerRole::Voter, PeerRole::DemotingVoter]));
         state.set_learners_next(ids(&[PeerRole::DemotingVoter]));
     }

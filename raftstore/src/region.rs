@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_engine::KeyRange;
-use nokv_proto::metapb::{Peer, Region, RegionEpoch};
+use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
 use nokv_transport::{PeerId, RegionId, StoreId};
 
 use crate::RegionError;
@@ -24,6 +24,25 @@ impl slog::Value for Logged {
             RegionId(id) => serializer.emit_u64(key, id),
         }
     }
+}
+
+/// True if the region is in the joint state, between the two entries of a joint change.
+#[doc(hidden)]
+pub fn is_joint(region: &Region) -> bool {
+    region.peers.iter().any(|peer| matches!(peer.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter))
+}
+
+/// The voters before and after a joint change. Outside the joint state, both sets are the same.
+#[doc(hidden)]
+pub fn voter_sets(region: &Region) -> [impl Iterator<Item = &Peer> + Clone; 2] {
+    [PeerRole::DemotingVoter, PeerRole::IncomingVoter]
+        .map(|joint| region.peers.iter().filter(move |peer| [PeerRole::Voter, joint].contains(&peer.role())))
+}
+
+/// True if the peers that `count` are a majority of both [`voter_sets`].
+#[doc(hidden)]
+pub fn has_quorum(region: &Region, counts: impl Fn(&Peer) -> bool) -> bool {
+    voter_sets(region).into_iter().all(|voters| voters.clone().filter(|peer| counts(peer)).count() * 2 > voters.count())
 }
 
 /// Questions to a region's description.

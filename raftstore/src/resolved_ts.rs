@@ -8,10 +8,10 @@
 use std::sync::Arc;
 
 use nokv_engine::Engine;
-use nokv_proto::metapb::{Peer, PeerRole};
 use nokv_transport::{PeerId, RegionId, StoreId};
 
 use crate::handle::Raftstore;
+use crate::has_quorum;
 use crate::read_delegate::{DelegateState, Role};
 use crate::records::ApplyRecord;
 
@@ -51,18 +51,13 @@ impl<E: Engine> Raftstore<E> {
 impl Standing {
     /// Whether the leader and those that `follow` it are a majority of every set of voters that decides.
     pub fn is_quorum(&self, follow: impl Fn(StoreId) -> bool) -> bool {
-        let says = |peer: &&Peer| peer.id == self.state.peer.id || follow(StoreId(peer.store_id));
-        [PeerRole::DemotingVoter, PeerRole::IncomingVoter].into_iter().all(|left_out| {
-            let votes = |peer: &&Peer| !matches!(peer.role(), PeerRole::Learner) && peer.role() != left_out;
-            let voters = self.state.region.peers.iter().filter(votes);
-            voters.clone().filter(says).count() * 2 > voters.count()
-        })
+        has_quorum(&self.state.region, |peer| peer.id == self.state.peer.id || follow(StoreId(peer.store_id)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use nokv_proto::metapb::Region;
+    use nokv_proto::metapb::{Peer, PeerRole, Region};
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Conditions for a merge of two regions, and the region that results. Every replica decides it alike. Neighbours, the
 //! same stores in the same roles, and nobody on the way in or out.
 
-use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
+use nokv_proto::metapb::{Region, RegionEpoch};
 use nokv_proto::try_again;
 
 use crate::RegionExt;
@@ -17,8 +17,7 @@ pub(crate) fn why_not(source: &Region, target: &Region) -> Option<&'static str> 
     if members(source) != members(target) {
         return Some("the regions have different members; move their peers to the same stores first");
     }
-    let on_the_way = |peer: &Peer| matches!(peer.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter);
-    source.peers.iter().any(on_the_way).then_some(try_again!("a change of members is under way", "when it is done"))
+    crate::is_joint(source).then_some(try_again!("a change of members is under way", "when it is done"))
 }
 
 /// `target` with the range of `source` added; `None` if they are not neighbours.
@@ -44,6 +43,8 @@ fn members(region: &Region) -> Vec<(u64, i32)> {
 
 #[cfg(test)]
 mod tests {
+    use nokv_proto::metapb::{Peer, PeerRole};
+
     use super::*;
 
     fn region(id: u64, start: &str, end: &str, version: u64, stores: &[u64]) -> Region {

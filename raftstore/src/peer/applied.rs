@@ -51,6 +51,7 @@ impl Peer {
         self.apply.report(report);
         self.delegate.set_written(report.written_index);
         self.raw.advance_apply_to(report.index);
+        self.leave_joint();
         self.delegate.size().add(report.written);
         if self.apply.take_range_deletion() {
             self.delegate.size().request_count();

@@ -13,12 +13,11 @@ use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
 use super::Peer;
-use super::members::is_joint;
 use super::step::is_continuous;
 use crate::log_cache::entry_bytes;
 use crate::ready_batch::ReadyBatch;
 use crate::store::{Deferral, release_for, release_interval};
-use crate::{MonotonicTime, RegionExt as _};
+use crate::{MonotonicTime, RegionExt as _, is_joint};
 
 /// A planted bug: a leader merges two deferred appends whose entries are not consecutive.
 #[doc(hidden)]

@@ -13,11 +13,11 @@
 //!    removed peer asks the members by itself (`peer/freeze.rs::doubts`).
 //! 6. A new member's store creates the peer at the leader's first message (`store/arrivals.rs::create`). It gets a
 //!    snapshot, then the log.
-//! 7. After several changes at once, `peer/members.rs::leave_joint` proposes to leave the joint state: at each tick, by
-//!    whoever leads, until that is applied.
+//! 7. After several changes at once, `peer/members.rs::leave_joint` proposes to leave the joint state, as soon as the
+//!    leader has applied the change. A leader that the change demotes transfers its leadership first.
 
 use nokv_engine::fail_point;
-use nokv_engine::failpoint::{self, REMOVED_LEADER_GOES_ON};
+use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER, REMOVED_LEADER_GOES_ON};
 use nokv_proto::metapb::{Peer as Member, PeerRole, Region, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_proto::try_again;
@@ -28,7 +28,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use super::Peer;
 use crate::entry::members_context;
 use crate::request::{MemberChange, MembersRequest, Waiter};
-use crate::{RegionError, RegionExt, StoreError};
+use crate::{RegionError, RegionExt, StoreError, has_quorum, is_joint};
 
 impl Peer {
     /// Takes a change of members in, or returns an error to its waiter at once. It is done when it is applied here.
@@ -45,9 +45,10 @@ impl Peer {
         }
     }
 
-    /// Leaves the joint state, as a leader does as soon as it can.
+    /// Proposes to leave the joint state, if this peer is the leader and no other change is in flight.
     pub(super) fn leave_joint(&mut self) {
-        if !self.leads() || !is_joint(&self.region) || self.why_no_change().is_some() {
+        if !self.leads() || !is_joint(&self.region) || self.why_no_change().is_some() || self.hand_over_before_leaving()
+        {
             return;
         }
         let mut region = Region::clone(&self.region);
@@ -88,11 +89,8 @@ impl Peer {
             return Err(refuse(try_again!("another change is under way", "when it is done")));
         }
         let me = PeerId(if failpoint::is_on(REMOVED_LEADER_GOES_ON) { 0 } else { self.me.id });
-        if request
-            .changes
-            .iter()
-            .any(|c| matches!(c, MemberChange::Remove(peer) | MemberChange::Demote(peer) if *peer == me))
-        {
+        // In a joint change, a demoted leader keeps its vote until it has handed over.
+        if matches!(request.changes[..], [MemberChange::Remove(peer) | MemberChange::Demote(peer)] if peer == me) {
             return Err(refuse("the peer is the leader; transfer the leadership first"));
         }
         let region = region_after(&self.region, &request.changes, request.forced).map_err(refuse)?;
@@ -102,29 +100,31 @@ impl Peer {
         Ok(region)
     }
 
-    /// A learner becomes a voter only when it is fed from the log: until then it could not stand in for another.
+    /// Checks that each learner to promote responds, and that every committed entry is acknowledged or in flight to it.
+    /// A distance in entries would never be reached by a remote learner of a busy region.
     fn check_promoted(&self, changes: &[MemberChange]) -> Result<(), &'static str> {
-        for change in changes {
-            let MemberChange::AddVoter { peer, .. } = change else { continue };
-            let progress = self.raw.raft.prs().get(peer.0);
-            if !progress.is_some_and(|progress| progress.state == ProgressState::Replicate && progress.matched > 0) {
-                return Err(try_again!("the learner has not caught up", "later, or force it"));
-            }
+        let has_caught_up = |peer: u64| {
+            self.raw.raft.prs().get(peer).is_some_and(|progress| {
+                progress.state == ProgressState::Replicate
+                    && progress.matched > 0
+                    && progress.next_idx > self.raw.raft.raft_log.committed
+                    && self.has_answered(peer, progress)
+            })
+        };
+        let is_behind = |change| matches!(change, &MemberChange::AddVoter { peer, .. } if !has_caught_up(peer.0));
+        if changes.iter().any(is_behind) && !failpoint::is_on(PROMOTE_EMPTY_LEARNER) {
+            return Err(try_again!("the learner has not caught up", "later, or force it"));
         }
         Ok(())
     }
 
-    /// Of every set of voters that will decide, most must have been heard of lately.
+    /// Checks that the voters which have responded lately are a quorum of `region`.
     fn check_quorum(&self, region: &Region) -> Result<(), &'static str> {
-        let is_up = |peer: &&Member| {
+        let is_up = |peer: &Member| {
             self.raw.raft.prs().get(peer.id).is_some_and(|progress| self.has_answered(peer.id, progress))
         };
-        for left_out in [PeerRole::DemotingVoter, PeerRole::IncomingVoter] {
-            let votes = |peer: &&Member| !matches!(peer.role(), PeerRole::Learner) && peer.role() != left_out;
-            let voters = region.peers.iter().filter(votes);
-            if voters.clone().filter(is_up).count() * 2 <= voters.count() {
-                return Err(try_again!("too few of the voters were heard of lately", "in a moment, or force it"));
-            }
+        if !has_quorum(region, is_up) {
+            return Err(try_again!("too few of the voters were heard of lately", "in a moment, or force it"));
         }
         Ok(())
     }
@@ -147,7 +147,6 @@ impl Peer {
             let term = self.term();
             self.raw.raft.become_follower(term, 0);
         }
-        self.leave_joint();
         if self.leads() && region.peers.iter().any(|peer| before.peer(PeerId(peer.id)).is_none()) {
             // A new member's store creates the peer at the first heartbeat: it need not wait for the next tick.
             self.raw.ping();
@@ -175,10 +174,6 @@ pub fn tombstone_message(region_id: u64, from: Member, to: Member, epoch: Region
         ..RaftMessage::default()
     };
     (StoreId(to.store_id), message)
-}
-
-pub(super) fn is_joint(region: &Region) -> bool {
-    region.peers.iter().any(|peer| matches!(peer.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter))
 }
 
 /// The region with these changes made, or why they cannot be.

@@ -96,6 +96,7 @@ pub struct Peer {
     delayed: delayed_apply::DelayedApply,
     written: WrittenState,
     election: ElectionTimer,
+    handover: transfer::Handover,
     senders: Senders,
     /// The number of ticks since this peer last knew a leader.
     leaderless_ticks: usize,
@@ -197,6 +198,7 @@ impl Peer {
             round_trip: round_trip::RoundTrip::default(),
             reads: Reads::default(),
             delayed: delayed_apply::DelayedApply::default(),
+            handover: transfer::Handover::default(),
             senders: Senders::default(),
             leaderless_ticks: 0,
             last_index_at_tick: 0,

@@ -10,14 +10,13 @@ use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use raft::{Ready, Storage as _};
 
 use super::Peer;
-use super::members::is_joint;
 use super::parts::in_parts;
 use super::step::is_continuous;
 use crate::apply::{ApplyTask, CommittedEntries};
 use crate::entry::deletes_range;
 use crate::log_cache::entry_bytes;
 use crate::ready_batch::ReadyBatch;
-use crate::{MonotonicTime, RegionExt, StoreError};
+use crate::{MonotonicTime, RegionExt, StoreError, is_joint};
 
 impl Peer {
     /// Adds this peer's `Ready` to the batch. The caller may send `batch.first_messages` before it writes the log, but

@@ -47,6 +47,9 @@ impl Peer {
         if message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty() {
             self.delayed.awaited_index = self.delayed.awaited_index.max(message.commit);
         }
+        if message.get_msg_type() == MessageType::MsgTimeoutNow {
+            return self.campaign_for_transfer(message);
+        }
         if !is_response(&message) {
             return self.step_raft(message);
         }

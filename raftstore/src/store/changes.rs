@@ -52,6 +52,9 @@ impl Store {
         }
         if let Some(peer) = self.peers.get_mut(&report.region_id) {
             peer.applied(report);
+            if report.changes.iter().any(|change| matches!(change, Change::Members { .. })) {
+                peer.resume_campaign()?;
+            }
             if peer.waits_for_apply() {
                 self.dirty.insert(report.region_id);
             }

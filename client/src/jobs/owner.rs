@@ -122,6 +122,11 @@ impl Owner {
         self.known.lock().report = JobReport { checkpoint, progress, ..JobReport::default() };
     }
 
+    /// Sets only the progress for people. The checkpoint and the error stay as they are.
+    pub fn note_progress(&self, progress: String) {
+        self.known.lock().report.progress = progress;
+    }
+
     /// Sets the error, which must not contain a key.
     pub fn set_error(&self, error: String, is_permanent: bool) {
         let report = &mut self.known.lock().report;

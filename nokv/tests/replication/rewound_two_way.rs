@@ -123,11 +123,22 @@ async fn a_deleted_key_waits_for_the_operator_if_both_sites_have_lost_data() {
     until("new writes are replicated", || in_space(west, "scan").contains('d'));
     assert!(!in_space(west, "scan").contains('1'));
     replicator.logs("key \"a\" is not replicated");
+    for site in [east, west] {
+        until("the status names the remedy", || {
+            let problems = site.json(&["cluster", "status"])["problems"].to_string();
+            problems.contains("verify --repair --space carts").then_some(()).ok_or(problems)
+        });
+    }
     in_space(east, "delete a");
     let space = TwoWay::new("carts", east.client(), west.client());
     space.check_repair().await.unwrap();
     space.repair().await.unwrap();
     until_both_store([east, west], "b=1 c=2 d=3").await;
+    for site in [east, west] {
+        site.until_job("two-way", |job| {
+            job["error"].is_null() && job["progress"].as_str().is_some_and(|it| it.starts_with("replicated up to"))
+        });
+    }
 }
 
 #[tokio::test]

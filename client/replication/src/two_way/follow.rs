@@ -25,6 +25,7 @@ use super::failpoints::STORE_POSITION_EARLY;
 use super::half::Half;
 use super::history::Past;
 use super::reconcile::Reconciled;
+use super::report::{Obstacle, progress_text};
 use super::step::{are_received, is_dead};
 use super::{Error, Result, TwoWay};
 
@@ -98,12 +99,13 @@ struct Waiting {
     since: Arc<(u64, [Progress; 2])>,
     failures: usize,
     retry_at: Instant,
-    is_reported: bool,
+    /// Set once the key has been reported to the user.
+    obstacle: Option<Obstacle>,
 }
 
 impl Waiting {
     fn new(since: &Arc<(u64, [Progress; 2])>) -> Self {
-        Self { since: since.clone(), failures: 0, retry_at: Instant::now(), is_reported: false }
+        Self { since: since.clone(), failures: 0, retry_at: Instant::now(), obstacle: None }
     }
 }
 
@@ -224,10 +226,13 @@ impl TwoWay {
                 session.removable.extend(covered.map(|(key, _)| key));
             }
             has_counts |= had_conflicts;
-            if position.iter().zip(&resumed).all(|(now, then)| now != then) {
+            if let Some(error) = session.lasting_error() {
+                jobs.iter().for_each(|job| job.set_error(error.clone(), true));
+            } else if position.iter().zip(&resumed).all(|(now, then)| now != then) {
                 jobs.iter().for_each(Owner::clear_error);
             }
             if is_due {
+                jobs.iter().zip(&position).for_each(|(job, position)| job.note_progress(progress_text(position)));
                 for side in Side::BOTH.into_iter().filter(|side| !side.of(&position).is_comparing()) {
                     if std::mem::take(side.of_mut(&mut is_comparing)) {
                         report(Event::Compared(side.of(&halves).cluster.name.to_string()));
@@ -336,6 +341,12 @@ impl<'t> Session<'t> {
         oldest.map_or(&self.gathered, |(_, position)| position).clone()
     }
 
+    /// The error of the jobs while keys wait for the user.
+    fn lasting_error(&self) -> Option<String> {
+        let obstacle = self.waiting.values().filter_map(|waiting| waiting.obstacle).min()?;
+        Some(obstacle.error(&self.two_way.name, self.waiting.len() >= WAITING_KEYS_MAX))
+    }
+
     /// Takes a step for each waiting key. Returns true if there were conflicts.
     async fn reconcile(&mut self, past: &Past, report: &mut (impl FnMut(Event) + Send)) -> Result<bool> {
         let now = Instant::now();
@@ -356,7 +367,7 @@ impl<'t> Session<'t> {
         *self.round_bytes = next_round_bytes(*self.round_bytes, bytes_read, now.elapsed());
         self.round_keys = next_round_keys(tried.len().max(scanned), bytes_read.max(bytes_scanned), *self.round_bytes);
         for (key, reason) in outcomes.iter().flat_map(|outcome| &outcome.blocked) {
-            if tried.get_mut(key).is_some_and(|waiting| !std::mem::replace(&mut waiting.is_reported, true)) {
+            if tried.get_mut(key).is_some_and(|waiting| waiting.obstacle.replace(Obstacle::of(reason)).is_none()) {
                 report(reason.clone());
             }
         }

@@ -17,6 +17,7 @@
 //! | `follow.rs` | the replicator: feeds, passes over all keys, and its position |
 //! | `history.rs` | receipts, which show that a cluster has gone back in time |
 //! | `reconcile.rs` | reads keys in both clusters, and commits their steps |
+//! | `report.rs` | the progress and the error of the replicator's jobs |
 //! | `bounded.rs` | reads of a limited size |
 //! | `step.rs` | what to do about one key, pure |
 //! | `step_tests.rs` | the steps against a model |
@@ -33,6 +34,7 @@ mod half;
 mod history;
 mod merge;
 mod reconcile;
+mod report;
 mod status;
 mod step;
 mod verify;

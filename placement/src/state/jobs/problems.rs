@@ -1,5 +1,6 @@
 //! What is wrong with jobs: each has at most one problem, with its cause and a remedy.
 //! Backups are judged by what can be restored, which their owners find in the location.
+//! An owner that reports no error is not enough: a job must also make progress.
 
 use nokv_engine::failpoint;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
@@ -15,6 +16,10 @@ use crate::state::State;
 const MARGIN_MS: u64 = 20_000;
 /// Gateways look for work once a minute.
 const GATEWAY_MARGIN_MS: u64 = 120_000;
+/// How long a two-way replicator's position may stand still. The locks of a crashed client last up to two minutes.
+const TWO_WAY_STALL_MS: u64 = 120_000 + MARGIN_MS;
+/// How long a backup may report no progress. Under a low rate limit, one range takes minutes.
+const BACKUP_STALL_MS: u64 = 30 * 60_000;
 
 /// How old the latest restorable moment may be, if it is renewed at this interval.
 pub fn recent_ms(interval_ms: u64) -> u64 {
@@ -30,18 +35,42 @@ impl State {
 
     /// The problem of one job.
     pub fn job_problem(&self, job: &Job, now_ms: u64) -> Option<Problem> {
-        let (check, (cause, remedy)) = match job.kind() {
+        let (check, found) = match job.kind() {
             _ if job.has_ended() => return None,
             Kind::Restore if failpoint::is_on(HIDE_UNFINISHED_RESTORE) => return None,
             Kind::LogBackup | Kind::BackupSchedule if failpoint::is_on(HIDE_UNRESTORABLE_BACKUPS) => return None,
-            Kind::Restore => ("restore", self.restore_trouble(job, now_ms)?),
-            Kind::LogBackup => ("log-backup", self.log_trouble(job, now_ms)?),
-            Kind::Backup | Kind::BackupSchedule | Kind::AutomaticBackup => ("backups", trouble(job, now_ms)?),
-            _ => ("jobs", trouble(job, now_ms)?),
+            Kind::Restore => ("restore", self.restore_trouble(job, now_ms)),
+            Kind::LogBackup => ("log-backup", self.log_trouble(job, now_ms)),
+            Kind::Backup | Kind::BackupSchedule | Kind::AutomaticBackup => ("backups", trouble(job, now_ms)),
+            _ => ("jobs", trouble(job, now_ms)),
         };
+        let is_vital = matches!(job.kind(), Kind::Restore | Kind::LogBackup | Kind::BackupSchedule | Kind::TwoWay);
+        // A stall is only a warning, because the job may be slow.
+        let is_failure = is_vital && found.is_some();
+        let (cause, remedy) = found.or_else(|| self.stall(job, now_ms))?;
         let cause = format!("job {} ({}, {}) {cause}", job.id, job.kind_name(), job.subject);
-        let is_failure = matches!(job.kind(), Kind::Restore | Kind::LogBackup | Kind::BackupSchedule | Kind::TwoWay);
         Some(Problem { check: check.to_owned(), cause, remedy, is_failure })
+    }
+
+    /// Judges a job without an error by the last change of its progress.
+    fn stall(&self, job: &Job, now_ms: u64) -> Option<(String, String)> {
+        const LOCATION: &str = "check that every node can use the location, and that no mount of it hangs";
+        const POSITION: &str = "look for a long transaction or an unavailable region with `nokv doctor` in both \
+                                clusters, and for a key that is written without a pause";
+        let (limit_ms, remedy) = match job.kind() {
+            Kind::Backup => (BACKUP_STALL_MS, LOCATION),
+            Kind::BackupSchedule => {
+                let every_ms = self.backup_schedule()?.every_s.saturating_mul(1_000);
+                (recent_ms(every_ms).max(BACKUP_STALL_MS), LOCATION)
+            }
+            // A replicator of release 0.4 reports no progress.
+            Kind::TwoWay if !job.progress.is_empty() => (TWO_WAY_STALL_MS, POSITION),
+            // Restores, recoveries and switchovers are problems until they end. Logs, with their automatic backups, and
+            // standbys are judged by their lag. Each step of an index build or of expiry ends or fails in time.
+            _ => return None,
+        };
+        let still_ms = now_ms.saturating_sub(job.changed_ms);
+        (still_ms > limit_ms).then(|| (format!("has made no progress for {} s", still_ms / 1_000), remedy.to_owned()))
     }
 
     fn restore_trouble(&self, job: &Job, now_ms: u64) -> Option<(String, String)> {

@@ -118,3 +118,37 @@ fn a_later_backup_ends_a_paused_one_only_after_its_hold_has_expired() {
         assert_eq!(state.job(id).unwrap().state(), expected, "{ttl_s}");
     }
 }
+
+#[test]
+fn a_two_way_replicator_that_renews_its_lease_must_also_make_progress() {
+    let batch = &mut WriteBatch::new();
+    let mut state = cluster(batch);
+    let claim = Job { kind: Kind::TwoWay.into(), owner: "replicator".into(), ..Job::default() };
+    let owner = ownership(&state.claim_job(claim, 10_000, 1, batch).unwrap().0.unwrap());
+    let mut problems_after = |progress: &str, now_ms: u64| {
+        let report = JobReport { progress: progress.to_owned(), ..Default::default() };
+        state.report_job(owner, report, Some(10_000), now_ms, batch).unwrap();
+        state.job_problems(now_ms)
+    };
+    assert!(problems_after("", 900_000).is_empty(), "release 0.4 reports no progress");
+    assert!(problems_after("a", 1_000_000).is_empty() && problems_after("a", 1_120_000).is_empty());
+    let stalled = problems_after("a", 1_150_000);
+    assert!(stalled[0].cause.ends_with("has made no progress for 150 s") && !stalled[0].is_failure);
+    assert!(problems_after("b", 1_150_001).is_empty());
+}
+
+#[test]
+fn a_backup_or_a_schedule_that_hangs_without_an_error_is_a_problem() {
+    const HOUR_MS: u64 = 3_600_000;
+    let batch = &mut WriteBatch::new();
+    let mut state = cluster(batch);
+    let schedule = BackupSchedule { every_s: 3_600, full_every_s: 3_600, keep_s: 86_400, ..Default::default() };
+    state.set_backup_schedule(Some(schedule), batch).unwrap();
+    state.derive_jobs(1, batch);
+    let id = state.start_backup(&CreateBackupRequest::default(), 1, 1, batch).unwrap().id;
+    let owner = ownership(&state.adopt_job(id, "store 1".into(), batch).unwrap());
+    assert_eq!([HOUR_MS / 4, HOUR_MS, 3 * HOUR_MS].map(|now_ms| state.job_problems(now_ms).len()), [0, 1, 2]);
+    let report = JobReport { progress: "1 of 2 ranges".to_owned(), ..Default::default() };
+    state.report_job(owner, report, None, HOUR_MS, batch).unwrap();
+    assert!(state.job_problems(HOUR_MS).is_empty());
+}

@@ -13,7 +13,7 @@ interface Problem { check: string; cause: string; remedy: string; is_failure: bo
 interface View {
   cluster_id: string; cluster_version: string; leader_store_id: number; member_store_ids: number[]; stores: Store[];
   regions: number; regions_without_leader: number; regions_lacking_replicas: number; operators: Operator[];
-  safe_point_ms: number; holds: { name: string; time_ms: number }[]; problems: Problem[];
+  safe_point_ms: number; reached_safe_point_ms: number; holds: { name: string; time_ms: number }[]; problems: Problem[];
   replication: { role: string; peer_cluster_id: string; phase: string; mode: string; lag_ms: number } | null;
 }
 interface Cluster {

@@ -99,6 +99,12 @@ features! {
     CopiedTs = (0, 4, "recording in a lock how far its key was copied"),
     /// A store's record `1c`.
     RegionSizes = (0, 5, "storing the sizes of regions"),
+    /// The field 29 of placement's replication record.
+    UnfencedPeer = (0, 5, "recording that a former primary is not fenced"),
+    /// The field `change_peer_v2` in the response to a region heartbeat.
+    JointMoves = (0, 5, "moving a replica by a joint change"),
+    /// The service `nokvpb.Scheduling`.
+    RegionPause = (0, 5, "pausing the scheduling of a region"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

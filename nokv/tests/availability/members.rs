@@ -2,6 +2,7 @@
 //! that were connected before it grew.
 
 use nokv_client::{Client, Options, PlacementLink};
+use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::cluster::Cluster;
@@ -41,4 +42,42 @@ fn clients_learn_of_nodes_that_have_just_joined() {
     cluster.until_healthy();
     cluster.kill(1);
     until("a timestamp without the first node", timestamp);
+}
+
+/// The `conf_version` of region 1, and the stores of its peers.
+fn members(cluster: &Cluster) -> (u64, Vec<u64>) {
+    let (_, out, said) = cluster.run(2, &["region", "show", "1", "--json"]);
+    let region: Value = serde_json::from_str(&out).expect(&said);
+    let stores = region["peers"].as_array().expect(&out).iter().map(|peer| peer["store_id"].as_u64().unwrap());
+    (region["epoch"]["conf_version"].as_u64().expect(&out), stores.collect())
+}
+
+#[test]
+fn placement_lets_an_administrator_move_a_replica_by_hand() {
+    let mut cluster = Cluster::new();
+    (0..3).for_each(|_| cluster.add(&[]));
+    cluster.until_healthy();
+    cluster.add(&[]);
+    cluster.until_healthy();
+    let (before, _) = members(&cluster);
+    let (code, _, said) = cluster.run(2, &["region", "add-peer", "1", "4"]);
+    assert!(code == 0 && said.contains("has 4 voters") && said.contains("remove a voter in 60 s"), "{said}");
+    let (code, _, said) = cluster.run(2, &["region", "remove-peer", "1", "2"]);
+    assert!(code == 0 && said.contains("placement may move"), "{said}");
+    let (after, mut stores) = members(&cluster);
+    stores.sort_unstable();
+    // Add, promote, demote and remove.
+    assert_eq!((after - before, stores), (4, vec![1, 3, 4]));
+}
+
+#[test]
+fn the_status_compares_replicas_with_the_setting_unless_it_has_its_default() {
+    let mut cluster = Cluster::new();
+    cluster.add(&[]);
+    cluster.until_healthy();
+    assert_eq!(cluster.run(2, &["cluster", "set", "replicas", "2"]).0, 0);
+    let problem = "1 regions have too few replicas; 2 replicas need 2 stores, and the cluster has 1";
+    cluster.until_status(problem, |status| status["problems"].to_string().contains(problem));
+    cluster.add(&[]);
+    cluster.until_healthy();
 }

@@ -68,6 +68,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.Grants", Keeps, "IsIdGranted"),
     ("nokvpb.Upgrade", Keeps, "GetClusterVersion FinishUpgrade"),
     ("nokvpb.StoreUpgrade", Keeps, "UpgradeStore"),
+    ("nokvpb.Scheduling", Keeps, "PauseRegion"),
     ("nokvpb.Sharding", Keeps, "SpreadSpace"),
     ("nokvpb.ClusterSettings", Keeps, "GetSettings SetSetting"),
     ("nokvpb.StoreSettings", Keeps, "GetStoreSettings SetStoreSetting"),

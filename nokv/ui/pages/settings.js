@@ -32,6 +32,7 @@ function clusterFacts(view, nowMs) {
     ["Cluster version", view.cluster_version],
     ["Placement members", `Stores ${view.member_store_ids.join(", ")}`],
     ["Safe point", view.safe_point_ms ? moment(view.safe_point_ms) : muted("not set yet")],
+    ["Reached every region", view.reached_safe_point_ms ? moment(view.reached_safe_point_ms) : muted("–")],
     ["Holds on old versions", holds.length ? holds : muted("none")],
   ]));
 }

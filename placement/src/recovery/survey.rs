@@ -129,17 +129,11 @@ impl<'a> Survey<'a> {
         if region.peers.iter().any(|peer| self.is_barred(region.id, peer)) {
             return false;
         }
-        let has_quorum = |role: PeerRole| {
-            let voters = || region.peers.iter().filter(|peer| [PeerRole::Voter, role].contains(&peer.role()));
-            voters().filter(|peer| self.can_vote(region, peer)).count() * 2 > voters().count()
-        };
         let can_lead = |replica: Replica<'_>| {
             let member = region.peer(PeerId(replica.report.peer_id));
             replica.is(State::Active) && member.is_some_and(|peer| peer.role() != PeerRole::Learner)
         };
-        has_quorum(PeerRole::IncomingVoter)
-            && has_quorum(PeerRole::DemotingVoter)
-            && self.records(region.id).any(can_lead)
+        nokv_raftstore::has_quorum(region, |peer| self.can_vote(region, peer)) && self.records(region.id).any(can_lead)
     }
 
     fn can_vote(&self, region: &Region, peer: &Peer) -> bool {

@@ -67,8 +67,7 @@ impl RegionInfo {
 
     /// True if the region is in a joint configuration: several changes of its members are in flight at once.
     pub fn is_joint(&self) -> bool {
-        let halfway = |peer: &Peer| matches!(peer.role(), PeerRole::IncomingVoter | PeerRole::DemotingVoter);
-        self.region.peers.iter().any(halfway)
+        nokv_raftstore::is_joint(&self.region)
     }
 
     /// True if `peer` has caught up and answers its leader.

@@ -26,7 +26,7 @@ const PACE_BYTES: u64 = 256;
 impl Scheduler {
     /// Admits a plan as of `look`. `None` = it has to wait.
     pub(super) fn admit(&mut self, look: &Look<'_>, plan: Plan, ids: &mut PeerIds<'_>) -> Option<Operator> {
-        if look.state.is_recovering() {
+        if look.state.is_recovering() || self.is_paused(&plan, look.now_ms) {
             return None;
         }
         let map = look.state.regions();

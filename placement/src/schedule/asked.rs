@@ -12,7 +12,7 @@ use nokv_raftstore::{RegionExt as _, RegionId, StoreId};
 
 use super::balance::stores_of;
 use super::place::Look;
-use super::plan::{Plan, add_voter};
+use super::plan::{Plan, move_to};
 use super::{Kind, NextStep, PeerIds, Scheduler, Step};
 use crate::regions::RegionInfo;
 use crate::state::State;
@@ -76,7 +76,10 @@ impl Scheduler {
         }
         let sent = self.groups.sent(group).clone();
         let (stores, leader) = spread(&look, info, &sent);
-        let steps = steps_to(info, &stores, leader);
+        let mut steps = move_to(&look, info, &stores, leader);
+        if info.leader_store() != Some(leader) && !steps.contains(&Step::Transfer(leader)) {
+            steps.push(Step::Transfer(leader));
+        }
         if !steps.is_empty() {
             let plan = Plan::new(Kind::Scatter, format!("scatter of group {group:?}"), info, steps);
             self.admit(&look, plan, ids).ok_or(Unwilling::NotNow)?;
@@ -147,31 +150,4 @@ fn spread(look: &Look<'_>, info: &RegionInfo, sent: &Sent) -> (Vec<StoreId>, Sto
     let leader = stores.iter().filter(may_lead).min_by_key(|it| (of(it).1, Reverse(leads == Some(**it)), **it));
     let leader = leader.copied().or(leads).unwrap_or_default();
     (stores, leader)
-}
-
-/// Steps that bring the region there: all new peers vote before an old one goes, and the leader transfers leadership
-/// before it does.
-fn steps_to(info: &RegionInfo, stores: &[StoreId], leader: StoreId) -> Vec<Step> {
-    let before = stores_of(info);
-    let mut steps: Vec<Step> = Vec::new();
-    let leads = info.leader_store();
-    let (mut goes, comes) = (
-        before.iter().filter(|store| !stores.contains(store)).copied().collect::<Vec<_>>(),
-        stores.iter().filter(|store| !before.contains(store)),
-    );
-    // Whoever leads goes last.
-    goes.sort_by_key(|store| leads == Some(*store));
-    let mut goes = goes.into_iter();
-    for to in comes {
-        steps.extend(add_voter(*to));
-        match goes.next() {
-            Some(from) if leads == Some(from) => steps.extend([Step::Transfer(leader), Step::Remove(from)]),
-            Some(from) => steps.push(Step::Remove(from)),
-            None => {}
-        }
-    }
-    if leads != Some(leader) && !steps.contains(&Step::Transfer(leader)) {
-        steps.push(Step::Transfer(leader));
-    }
-    steps
 }

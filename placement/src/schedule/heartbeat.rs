@@ -1,7 +1,9 @@
 //! A region's heartbeat: its operator advances, ends or is given up; without one, the region is checked for urgent
 //! repairs. The response is the step in flight; it is repeated with each heartbeat until it is done.
 
-use nokv_raftstore::{PeerId, RegionExt as _, RegionId, StoreId};
+use nokv_engine::failpoint::{self, MOVE_THROUGH_EXTRA_VOTER};
+use nokv_proto::metapb::Peer;
+use nokv_raftstore::{RegionId, StoreId};
 
 use super::admit::arrivals;
 use super::stores::Heartbeats;
@@ -24,6 +26,14 @@ impl Scheduler {
             self.mend_reported(state, id, now_ms, ids);
         }
         self.operators.get(&id)?.next_step(info, state.regions())
+    }
+
+    /// The voter that the leader must demote in the same joint change as it executes the promotion `next`. Call this
+    /// before the scheduler is changed again. Without the demotion, the region has one voter more until the removal.
+    pub fn demoted_by(&self, state: &State, next: &NextStep) -> Option<Peer> {
+        let from = self.operators.get(&next.region)?.replaced_voter()?;
+        let voter = state.regions().get(next.region)?.voters().find(|peer| peer.store_id == from.0);
+        voter.copied().filter(|_| !failpoint::is_on(MOVE_THROUGH_EXTRA_VOTER))
     }
 
     /// True if the region needs a repair that a quick check finds; what takes more is found on patrol.
@@ -115,13 +125,11 @@ impl Scheduler {
 /// attempt would begin the copy again, and be no faster.
 fn deserves_time(operator: &Operator, info: &RegionInfo, heartbeats: &Heartbeats, state: &State, now_ms: u64) -> bool {
     let Some(Step::Promote(store)) = operator.current() else { return false };
-    let Some(learner) = info.region.peer_on(store).map(|peer| PeerId(peer.id)) else { return false };
     let is_lost = |store| matches!(heartbeats.condition(state, store, now_ms), Condition::Down | Condition::Tombstone);
     // A merge has a partner, which does not wait.
     operator.kind != Kind::Merge
         && now_ms < operator.began_ms + COPY_MAX_MS
         && now_ms < info.heard_ms + COPY_MORE_MS
-        && info.pending.contains(&learner)
         && info.down.is_empty()
         && !heartbeats.report(store).is_full()
         && !info.voters().any(|peer| is_lost(StoreId(peer.store_id)))

@@ -2,12 +2,11 @@
 //! The small one is first brought onto the stores of the one that takes it in; then it goes into it. Those of two
 //! keyspaces or two shards stay apart.
 
-use std::collections::BTreeSet;
-
 use nokv_raftstore::StoreId;
 
+use super::balance::stores_of;
 use super::place::Look;
-use super::plan::{Plan, add_voter};
+use super::plan::{Plan, move_to};
 use super::{Kind, Scheduler, Step};
 use crate::regions::RegionInfo;
 
@@ -53,18 +52,7 @@ fn all_up(look: &Look<'_>, info: &RegionInfo) -> bool {
 
 /// The steps that bring a region onto the stores of another.
 fn align(look: &Look<'_>, info: &RegionInfo, onto: &RegionInfo) -> Option<Vec<Step>> {
-    let stores = |info: &RegionInfo| info.voters().map(|peer| StoreId(peer.store_id)).collect::<BTreeSet<_>>();
-    let (here, there) = (stores(info), stores(onto));
-    let coming: Vec<StoreId> = there.difference(&here).copied().collect();
-    let going: Vec<StoreId> = here.difference(&there).copied().collect();
-    if !coming.iter().all(|store| look.may_receive(*store)) {
-        return None;
-    }
-    let mut steps: Vec<Step> = coming.into_iter().flat_map(add_voter).collect();
-    let leader = info.leader_store()?;
-    if going.contains(&leader) {
-        steps.push(Step::Transfer(onto.leader_store()?));
-    }
-    steps.extend(going.into_iter().map(Step::Remove));
-    Some(steps)
+    let (here, there) = (stores_of(info), stores_of(onto));
+    let has_room = there.iter().all(|store| here.contains(store) || look.may_receive(*store));
+    onto.leader_store().filter(|_| has_room).map(|leader| move_to(look, info, &there, leader))
 }

@@ -21,6 +21,7 @@
 //! * `shards.rs`, `shard_balance.rs`: sharded spaces are split at shard boundaries, and each is kept even.
 //! * `admit.rs`: limits. `tick.rs`: the periodic patrol. `heartbeat.rs`: an operator advances, ends or is given up.
 //! * `waiting.rs`: repairs that wait for a store's limit, and begin as soon as another move ends.
+//! * `pause.rs`: regions that an administrator changes by hand. `removal.rs`: the end of a store's removal.
 //!
 //! No call plans for more than a few batches of regions (`batch_regions`), whatever the size of the map.
 //!
@@ -38,8 +39,10 @@ mod keyspaces;
 mod leaders;
 mod merge;
 mod operator;
+mod pause;
 mod place;
 mod plan;
+mod removal;
 mod replicas;
 mod shard_balance;
 mod shards;
@@ -94,6 +97,10 @@ pub struct Scheduler {
     waiting: Waiting,
     /// End of each region's cooldown, in milliseconds; until then only repairs move it.
     resting: BTreeMap<RegionId, u64>,
+    /// The end of each region's pause, in milliseconds.
+    paused: BTreeMap<RegionId, u64>,
+    /// The stores being removed that have no replica in the map, and since when, in milliseconds.
+    empty_since: BTreeMap<StoreId, u64>,
     /// Stores that a region was moved away from, and the time until which only repairs move it back.
     left: BTreeMap<(RegionId, StoreId), u64>,
     /// Where the next sample of a store's leaders (true) or followers goes on.
@@ -133,6 +140,8 @@ impl Scheduler {
             counted: BTreeMap::new(),
             waiting: Waiting::default(),
             resting: BTreeMap::new(),
+            paused: BTreeMap::new(),
+            empty_since: BTreeMap::new(),
             left: BTreeMap::new(),
             sampled: BTreeMap::new(),
             unreclaimed: BTreeMap::new(),

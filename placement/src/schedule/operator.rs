@@ -101,6 +101,15 @@ impl Operator {
         Some(NextStep { region: self.region, epoch: info.region.epoch(), leader, step, reason })
     }
 
+    /// The store whose voter is replaced by the promotion in flight, if that promotion is part of a move.
+    pub(super) fn replaced_voter(&self) -> Option<StoreId> {
+        match self.remaining() {
+            [Step::Promote(_), Step::Remove(from), ..]
+            | [Step::Promote(_), Step::Transfer(_), Step::Remove(from), ..] => Some(*from),
+            _ => None,
+        }
+    }
+
     /// Skips the steps that are done.
     pub(super) fn advance(&mut self, info: &RegionInfo) {
         while self.current().is_some_and(|step| step.is_done(self, info)) {
@@ -117,9 +126,12 @@ impl Operator {
         if epoch.version != self.epoch.version {
             return Some("the region's range changed");
         }
-        // The leader may demote a voter before it removes it.
-        let demotions =
-            self.steps.iter().take(self.at + 1).filter(|step| matches!(step, Step::Remove(_))).count() as u64;
+        // A voter may be demoted before it is removed. In a joint change, that and leaving the joint state count twice.
+        let is_demoted = |step: &&Step| match step {
+            Step::Remove(store) => info.voters().all(|peer| peer.store_id != store.0),
+            _ => false,
+        };
+        let demotions = 2 * self.steps.iter().filter(is_demoted).count() as u64;
         if !(expected..=expected + demotions).contains(&epoch.conf_ver) && !info.is_joint() {
             return Some("the region's membership was changed concurrently");
         }

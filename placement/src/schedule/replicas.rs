@@ -22,6 +22,12 @@ pub(super) fn check_replicas(look: &Look<'_>, info: &RegionInfo) -> Option<Plan>
         .or_else(|| isolate_better(look, info))
 }
 
+/// True if the region needs another store for its voter on `from`, and no store can take a replica.
+pub(super) fn lacks_place(look: &Look<'_>, info: &RegionInfo, from: StoreId) -> bool {
+    let (all, has_learner) = (voters(info), info.learners().next().is_some());
+    all.len() <= wanted(look) && !has_learner && look.best_place(info, &others(&all, from)).is_none()
+}
+
 fn store_of(peer: &Peer) -> StoreId {
     StoreId(peer.store_id)
 }
@@ -47,14 +53,15 @@ fn others(all: &[StoreId], without: StoreId) -> Vec<StoreId> {
 fn mend_learner(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     let learner = info.learners().next()?;
     let store = store_of(learner);
-    let useful = voters(info).iter().filter(|voter| !is_lost(look, **voter)).count() < wanted(look);
-    if useful && look.is_up(store) && !is_in_the_way(look, info, learner) {
-        return Some(Plan::new(
-            Kind::Repair,
-            "a voter is missing, and a learner is available",
-            info,
-            vec![Step::Promote(store)],
-        ));
+    // A learner that is behind may have timed out, so only a lost voter is worth waiting for it again.
+    let has_caught_up = info.is_healthy(PeerId(learner.id));
+    let leaves = |voter| is_lost(look, voter) || (has_caught_up && look.needs_emptying(voter));
+    let (leaving, staying): (Vec<&Peer>, Vec<_>) = info.voters().partition(|peer| leaves(store_of(peer)));
+    if staying.len() < wanted(look) && look.is_up(store) && !is_in_the_way(look, info, learner) {
+        let replaced = leaving.into_iter().min_by_key(|peer| info.is_healthy(PeerId(peer.id)));
+        let removal = replaced.and_then(|peer| remove(info, store_of(peer), Some(store)));
+        let steps = [Step::Promote(store)].into_iter().chain(removal.into_iter().flatten()).collect();
+        return Some(Plan::new(Kind::Repair, "a voter is missing, and a learner is available", info, steps));
     }
     Some(Plan::new(Kind::Repair, "the region has a leftover learner", info, vec![Step::Remove(store)]))
 }
@@ -82,9 +89,10 @@ fn mend_lost(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     Some(Plan::new(Kind::Repair, reason, info, replace(info, lost, to)))
 }
 
+/// A voter that is leaving is replaced first: it may have failed, and one more voter would enlarge the quorum.
 fn add_missing(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     let all = voters(info);
-    if all.len() >= wanted(look) {
+    if all.len() >= wanted(look) || all.iter().any(|store| look.needs_emptying(*store)) {
         return None;
     }
     let to = look.best_place(info, &all)?;
@@ -112,10 +120,11 @@ fn remove_surplus(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     Some(Plan::new(Kind::Repair, reason, info, steps))
 }
 
-/// A voter on a store that is to leave is moved.
+/// Moves a voter off a store that is being removed. A voter that does not work goes first.
 fn leave(look: &Look<'_>, info: &RegionInfo) -> Option<Plan> {
     let all = voters(info);
-    let removing = all.iter().copied().find(|store| look.condition(*store) == Condition::Removing)?;
+    let removing = info.voters().filter(|peer| look.condition(store_of(peer)) == Condition::Removing);
+    let removing = store_of(removing.min_by_key(|peer| info.is_healthy(PeerId(peer.id)))?);
     if look.influence.of(removing).outgoing >= look.state.settings().moves_per_store {
         return None;
     }

@@ -2,6 +2,7 @@
 //! stores and not peers: a region has one peer on a store, and new peers get their ids at admission.
 
 use bytes::Bytes;
+use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER};
 use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
 use nokv_raftstore::{PeerId, RegionExt as _, RegionId, StoreId};
 
@@ -47,7 +48,7 @@ pub struct NextStep {
 pub enum OperatorStep {
     /// Add this learner.
     AddLearner(Peer),
-    /// Make it a voter.
+    /// Make it a voter. See [`Scheduler::demoted_by`](super::Scheduler::demoted_by) for the voter that it replaces.
     Promote(Peer),
     /// Remove it.
     Remove(Peer),
@@ -111,7 +112,9 @@ impl Step {
                 Some(OperatorStep::AddLearner(Peer { id, store_id, role, ..Peer::default() }))
             }
             Step::Promote(store) => {
-                let learner = peer_on(store).filter(|peer| info.is_healthy(PeerId(peer.id)))?;
+                let has_caught_up = |id| info.is_healthy(PeerId(id)) || failpoint::is_on(PROMOTE_EMPTY_LEARNER);
+                let learner =
+                    peer_on(store).filter(|peer| peer.role() == PeerRole::Learner && has_caught_up(peer.id))?;
                 Some(OperatorStep::Promote(Peer { role: PeerRole::Voter.into(), ..learner }))
             }
             Step::Transfer(store) => peer_on(store).map(OperatorStep::Transfer),

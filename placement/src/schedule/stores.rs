@@ -29,11 +29,13 @@ const COMPARED_MS: u64 = 60_000;
 const SILENT_MS: u64 = 3_500;
 /// A thread is saturated if it is busy for this share of the time.
 const SATURATED_PERCENT: u64 = 60;
-/// A store loses its leaders at this write pressure, in percent, if most other stores have less than `CALM_PERCENT`.
-/// The writes of the other leaders would otherwise keep its pressure full, and starve the regions that it leads. Its
-/// leaders may return once its own pressure is below `CALM_PERCENT`.
+/// A store loses its leaders at this write pressure, in percent, if it has been above `CALM_PERCENT` for `PRESSED_MS`,
+/// and most other stores have been below for `COMPARED_MS`. The writes of the other leaders would otherwise keep its
+/// pressure full, and starve the regions that it leads. Pressure rises and falls with each compaction, so stores that
+/// are equally slow differ for seconds. The leaders may return once the store's pressure is below `CALM_PERCENT`.
 const OVERLOADED_PERCENT: u32 = 90;
 const CALM_PERCENT: u32 = 25;
+const PRESSED_MS: u64 = 20_000;
 /// A machine has spare CPU if this share of one core is idle.
 const SPARE_PERCENT: u64 = 75;
 /// The idle times of two machines are equal if they differ by less than this share of one core.
@@ -119,14 +121,23 @@ pub enum Condition {
     Tombstone,
 }
 
+/// The last period in which a store's write pressure was at least `CALM_PERCENT`.
+#[derive(Clone, Copy, Debug, Default)]
+struct Pressed {
+    /// The start of the period in milliseconds; `None` once the period has ended.
+    since_ms: Option<u64>,
+    last_ms: u64,
+    /// The pressure costs the store its leaders.
+    is_overloaded: bool,
+}
+
 /// Last heartbeat of each store.
 #[derive(Clone, Debug)]
 pub(super) struct Heartbeats {
     began_ms: u64,
     heard: BTreeMap<StoreId, (u64, StoreReport)>,
     slow: BTreeSet<StoreId>,
-    /// The stores whose write pressure is at least `CALM_PERCENT`, and whether that pressure costs them their leaders.
-    pressed: BTreeMap<StoreId, bool>,
+    pressed: BTreeMap<StoreId, Pressed>,
     cpus: BTreeMap<StoreId, CpuReport>,
     /// The load of each store by its own count. The sum of its regions' flows drops for seconds after a split.
     loads: BTreeMap<StoreId, u64>,
@@ -209,7 +220,8 @@ impl Heartbeats {
             report if report.stopping => Some(Unfit::Stopping),
             report if report.slow_score >= STALLED_SCORE => Some(Unfit::Stalled),
             report if report.is_full() && !failpoint::is_on(LEAD_ON_FULL_STORES) => Some(Unfit::Full),
-            _ => (self.slow.contains(&store) || self.pressed.get(&store) == Some(&true)).then_some(Unfit::Slow),
+            _ => (self.slow.contains(&store) || self.pressed.get(&store).is_some_and(|it| it.is_overloaded))
+                .then_some(Unfit::Slow),
         }
     }
 
@@ -246,12 +258,18 @@ impl Scheduler {
     /// Records the write pressure in a store's heartbeat, in percent.
     pub fn on_store_pressure(&mut self, store: StoreId, percent: u32, now_ms: u64) {
         let Heartbeats { heard, pressed, .. } = Arc::make_mut(&mut self.heartbeats);
-        let was_overloaded = pressed.remove(&store) == Some(true);
-        if percent >= CALM_PERCENT {
-            let others = heard.iter().filter(|(id, (at_ms, _))| **id != store && at_ms + COMPARED_MS > now_ms);
-            let is_alone = others.clone().filter(|(id, _)| !pressed.contains_key(id)).count() * 2 > others.count();
-            pressed.insert(store, is_alone && (was_overloaded || percent >= OVERLOADED_PERCENT));
+        if percent < CALM_PERCENT {
+            pressed.entry(store).and_modify(|it| *it = Pressed { last_ms: it.last_ms, ..Pressed::default() });
+            return;
         }
+        let before = pressed.get(&store).copied().unwrap_or_default();
+        let since_ms = before.since_ms.unwrap_or(now_ms);
+        let is_calm = |id: &StoreId| pressed.get(id).is_none_or(|it| it.last_ms + COMPARED_MS <= now_ms);
+        let others = heard.iter().filter(|(id, (at_ms, _))| **id != store && at_ms + COMPARED_MS > now_ms);
+        let is_alone = others.clone().filter(|(id, _)| is_calm(id)).count() * 2 > others.count();
+        let is_high = before.is_overloaded || (percent >= OVERLOADED_PERCENT && now_ms >= since_ms + PRESSED_MS);
+        pressed
+            .insert(store, Pressed { since_ms: Some(since_ms), last_ms: now_ms, is_overloaded: is_alone && is_high });
     }
 
     /// Records the load of all replicas of a store, from its heartbeat.

@@ -3,7 +3,6 @@
 //! next heartbeat, or by the result of the tick, at once.
 
 use nokv_engine::failpoint;
-use nokv_proto::metapb::StoreState;
 use nokv_raftstore::{RegionId, StoreId};
 
 use super::place::Look;
@@ -47,7 +46,7 @@ impl Scheduler {
             self.spread_data(&mut look, &mut begun, ids);
         }
         self.spread_leaders(&mut look, &mut begun, ids);
-        Tick { next_steps: self.first_steps(state, &begun), commands: look.emptied() }
+        Tick { next_steps: self.first_steps(state, &begun), commands: self.finish_removals(state, now_ms) }
     }
 
     fn expire(&mut self, state: &State, now_ms: u64) {
@@ -57,6 +56,7 @@ impl Scheduler {
                 self.left.remove(&key);
             }
         }
+        self.paused.retain(|_, until_ms| *until_ms > now_ms);
         // The cooldown may have been shortened since a region began its own.
         let rested_ms = now_ms.saturating_add(state.settings().cooldown_ms);
         self.resting.retain(|_, until_ms| {
@@ -128,19 +128,7 @@ impl Scheduler {
 
 impl Look<'_> {
     /// True if a store's peers must go elsewhere.
-    fn needs_emptying(&self, store: StoreId) -> bool {
+    pub(super) fn needs_emptying(&self, store: StoreId) -> bool {
         matches!(self.condition(store), Condition::Down | Condition::Removing | Condition::Tombstone)
-    }
-
-    /// Stores being removed that hold nothing any more, by the map and by their own reports while they send any.
-    fn emptied(&self) -> Vec<Command> {
-        let removing = self.state.stores().filter(|record| record.state() == StoreState::Offline).map(StoreRecord::id);
-        let empty = removing.filter(|store| {
-            let is_away =
-                self.heartbeats.heartbeat_age_ms(*store, self.now_ms) >= self.state.settings().store_disconnected_ms;
-            let says_so = is_away || self.heartbeats.report(*store).peers == 0;
-            says_so && self.state.regions().on_store(*store).peers() == 0
-        });
-        empty.map(Command::SetTombstone).collect()
     }
 }

@@ -10,12 +10,19 @@ use super::stores::set_state;
 use super::{Refusal, Reply, State, StoreRecord};
 
 impl State {
+    /// Begins to drain a store at an administrator's request, unless the other stores are too few for the replicas.
     pub(super) fn remove_store(&mut self, id: StoreId, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
+        if self.living(id)?.state() == StoreState::Up {
+            let remaining = self.stores_up().count() - 1;
+            let replicas = if self.regions.on_store(id).peers() == 0 { 0 } else { self.wanted_replicas() };
+            if remaining < replicas || remaining == 0 {
+                return Err(Refusal::TooFewStores { store: id, remaining, replicas });
+            }
+        }
         self.drain_store(id, false, batch)
     }
 
-    /// Begins to drain a store: because it is `replaced`, or because an administrator asked for it, which then holds in
-    /// any case.
+    /// Begins to drain a store. A store that is only `replaced` is up again if it returns.
     pub(super) fn drain_store(
         &mut self,
         id: StoreId,
@@ -23,19 +30,11 @@ impl State {
         batch: &mut WriteBatch,
     ) -> Result<Reply, Refusal> {
         let record = self.living(id)?;
-        if record.state() == StoreState::Offline {
-            let (drained_from, replaced) = (record.drained_from, record.replaced && replaced);
-            return self.change_state(id, StoreState::Offline, (drained_from, replaced), batch);
-        }
-        let sums = self.regions.on_store(id);
-        let replicas = sums.ids().filter_map(|region| self.regions.get(region)).map(|info| info.region.peers.len());
-        let replicas = replicas.max().unwrap_or(0);
-        let remaining = self.stores_up().count() - 1;
-        if remaining < replicas || remaining == 0 {
-            return Err(Refusal::TooFewStores { store: id, remaining, replicas });
-        }
-        let drained_from = sums.peers() as u64;
-        self.change_state(id, StoreState::Offline, (drained_from, replaced), batch)
+        let drain = match record.state() {
+            StoreState::Offline => (record.drained_from, record.replaced && replaced),
+            _ => (self.regions.on_store(id).peers() as u64, replaced),
+        };
+        self.change_state(id, StoreState::Offline, drain, batch)
     }
 
     pub(super) fn keep_store(&mut self, id: StoreId, batch: &mut WriteBatch) -> Result<Reply, Refusal> {

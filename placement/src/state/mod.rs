@@ -162,6 +162,14 @@ impl State {
         self.stores().filter(|record| record.state() == StoreState::Up)
     }
 
+    /// The number of replicas that the configuration requires of every region. This is the setting `replicas`, except
+    /// that its default requires no more replicas than there are stores: a single node is an ordinary cluster.
+    pub fn wanted_replicas(&self) -> usize {
+        let replicas = usize::try_from(self.settings.replicas).unwrap_or(usize::MAX);
+        let is_default = self.settings.replicas == Settings::initial().replicas;
+        if is_default { self.stores_up().take(replicas).count() } else { replicas }
+    }
+
     /// The map.
     pub fn regions(&self) -> &RegionMap {
         &self.regions

@@ -67,7 +67,7 @@ pub enum Refusal {
     },
     /// Too few stores would remain for the replicas that regions have. Add a store first.
     #[error(
-        "removing store {store} would leave {remaining} stores, but some regions have {replicas} replicas: add a store \
+        "removing store {store} would leave {remaining} stores, but regions must have {replicas} replicas: add a store \
          first"
     )]
     TooFewStores {
@@ -75,7 +75,7 @@ pub enum Refusal {
         store: StoreId,
         /// The stores that would remain.
         remaining: usize,
-        /// The most replicas of a region on that store.
+        /// The number of replicas that regions must have.
         replicas: usize,
     },
     /// The store still holds peers. Wait until they have been moved.

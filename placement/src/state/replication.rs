@@ -228,6 +228,7 @@ impl State {
         if self.cluster_version().require(Feature::Histories).is_err() {
             (record.source_history, record.source_receipt) = (0, 0);
         }
+        record.peer_unfenced &= record.forced && self.cluster_version().enables(Feature::UnfencedPeer);
         if record != self.replication {
             Records(batch).replication(&record);
             self.replication = record;
@@ -372,6 +373,15 @@ mod tests {
         assert_eq!((record.readable_from_ts, record.phase()), (0, Phase::Copying));
         assert_eq!((record.copy_ts, &record.copy_ranges), (at(9), &vec![Default::default()]));
         assert_eq!(cluster.advance(1, at(10)), Err(ReplicationRefusal::Stale));
+    }
+
+    #[test]
+    fn an_unfenced_peer_is_stored_only_after_a_forced_promotion_and_from_version_0_5_on() {
+        for (minor, forced, expected) in [(4, true, false), (5, false, false), (5, true, true)] {
+            let mut cluster = Cluster::new(Version::new(0, minor));
+            cluster.change(|it| (it.forced, it.peer_unfenced) = (forced, true)).unwrap();
+            assert_eq!(cluster.0.replication().peer_unfenced, expected);
+        }
     }
 
     #[test]

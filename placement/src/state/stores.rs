@@ -22,7 +22,13 @@ impl State {
         if let Some(other) = at_its_address.filter(|_| !self.stores.contains_key(&StoreId(store.id))) {
             return Err(Refusal::AddressTaken { store: other, address: store.address });
         }
-        self.register(store, directory, batch)
+        // A replaced store that returns to its address was only started without its disk. It replaces the stand-in.
+        let id = StoreId(store.id);
+        let returns = self.store(id).is_some_and(|known| known.replaced && known.store.address == store.address);
+        let stand_ins = Vec::from_iter(self.stores_at(&store.address).filter(|other| returns && *other != id));
+        self.register(store, directory, batch)?;
+        stand_ins.into_iter().try_for_each(|other| self.drain_store(other, true, batch).map(drop))?;
+        Ok(Reply::Done)
     }
 
     /// Stores whose last known address is this one, tombstones left out.

@@ -105,10 +105,13 @@ pub fn duration_ms(text: &str) -> Parsed<u64> {
 }
 
 fn peer(text: &str) -> Parsed<Peer> {
-    let (text, role) = match text.strip_suffix("-learner") {
-        Some(rest) => (rest, PeerRole::Learner),
-        None => (text, PeerRole::Voter),
-    };
+    let roles = [
+        ("-learner", PeerRole::Learner),
+        ("-incoming", PeerRole::IncomingVoter),
+        ("-demoting", PeerRole::DemotingVoter),
+    ];
+    let suffixed = roles.into_iter().find_map(|(suffix, role)| Some((text.strip_suffix(suffix)?, role)));
+    let (text, role) = suffixed.unwrap_or((text, PeerRole::Voter));
     let (id, store_id) = text.split_once('@').ok_or("a peer is ID@STORE")?;
     Ok(Peer { id: id.parse()?, store_id: store_id.parse()?, role: role.into(), ..Peer::default() })
 }

@@ -33,6 +33,8 @@ impl World {
             "work" => self.work(arguments),
             "scatter" => self.scatter(arguments),
             "split" => self.split(arguments),
+            "pause" => self.pause(arguments),
+            "blocked" => Ok(self.blocked()),
             "operators" => Ok(self.scheduler.operators().map(|it| format!("{it}\n")).collect()),
             "ended" => Ok(self.ended()),
             "loads" => Ok(self.loads()),
@@ -169,7 +171,25 @@ impl World {
             return Ok(format!("refused: {refusal}\n"));
         }
         let next = self.hear(id);
-        Ok(next.map_or_else(|| "nothing to do\n".to_owned(), |next| show_step(&next)))
+        let Some(next) = next else { return Ok("nothing to do\n".to_owned()) };
+        let demoted = self.scheduler.demoted_by(&self.state, &next);
+        let demotion = demoted.map(|peer| format!(", demote {}@{}", peer.id, peer.store_id)).unwrap_or_default();
+        Ok(format!("{}{demotion}\n", show_step(&next).trim_end()))
+    }
+
+    fn pause(&mut self, arguments: &mut Arguments) -> Output {
+        let (region, seconds): (_, u64) = (RegionId(arguments.word()?), arguments.number("seconds")?);
+        Ok(format!(
+            "paused for {} ms\n",
+            self.scheduler.pause_region(&self.state, region, seconds * 1_000, self.now_ms)
+        ))
+    }
+
+    /// The stores whose removal is blocked.
+    fn blocked(&self) -> String {
+        let stores = self.state.stores().map(|record| record.id());
+        let blocked = stores.filter(|store| self.scheduler.is_removal_blocked(&self.state, *store, self.now_ms));
+        format!("blocked: {:?}\n", Vec::from_iter(blocked.map(|store| store.0)))
     }
 
     fn hear(&mut self, id: RegionId) -> Option<NextStep> {
@@ -290,6 +310,18 @@ impl World {
             OperatorStep::AddLearner(peer) => region.peers.push(*peer),
             OperatorStep::Promote(peer) => {
                 region.peers.iter_mut().filter(|it| it.id == peer.id).for_each(|it| it.set_role(PeerRole::Voter));
+                if let Some(demoted) = self.scheduler.demoted_by(&self.state, next) {
+                    region
+                        .peers
+                        .iter_mut()
+                        .filter(|it| it.id == demoted.id)
+                        .for_each(|it| it.set_role(PeerRole::Learner));
+                    region.region_epoch.as_mut().unwrap().conf_ver += 2;
+                    leader = leader.map(|leader| if leader.id == demoted.id { *peer } else { leader });
+                }
+                let voters = |peers: &[Peer]| peers.iter().filter(|it| it.role() == PeerRole::Voter).count();
+                let most = voters(&info.region.peers).max(self.state.settings().replicas as usize);
+                assert!(voters(&region.peers) <= most, "a move has made one voter too many: {region:?}");
             }
             OperatorStep::Remove(peer) => region.peers.retain(|it| it.id != peer.id),
             OperatorStep::Transfer(peer) => leader = Some(*peer),

@@ -248,3 +248,16 @@ fn leaders_leave_a_store_that_alone_cannot_keep_up_with_its_writes() {
     assert_eq!([[100, 0, 0], [50, 0, 0]].map(&mut leaders_of_first), [0, 0]);
     assert!(leaders_of_first([0, 0, 0]) > 0);
 }
+
+#[test]
+fn leaders_stay_while_the_pressure_of_equally_slow_stores_alternates() {
+    let mut cluster = Cluster::balanced(3, 30, 1);
+    let (began_ms, leaders) = (cluster.world.now_ms, cluster.leaders(1));
+    while cluster.world.now_ms < began_ms + 300_000 {
+        let World { scheduler, now_ms, .. } = &mut cluster.world;
+        let pressures = if (*now_ms - began_ms) / 10_000 % 3 == 1 { [100; 3] } else { [100, 0, 0] };
+        (1..).zip(pressures).for_each(|(id, percent)| scheduler.on_store_pressure(StoreId(id), percent, *now_ms));
+        cluster.tick();
+        assert_eq!(cluster.leaders(1), leaders);
+    }
+}

@@ -95,9 +95,11 @@ fn safe_point(facts: &Facts, placement: &PlacementFacts, limits: AgeLimits) -> V
         let late = late_service(&holder.name, holder.safe_point, holder.ttl_s, facts.cluster_now_ms());
         verdicts.push(if holder.name.starts_with("backup/") { note(late.cause, late.remedy) } else { late.into() });
     }
-    if verdicts.is_empty() && view.safe_point != 0 && is_late(view.safe_point, ms(limits.max_gc_delay).max(HOUR_MS)) {
+    // A leader of release 0.4 or earlier has only its own record.
+    let reached = if view.reached_safe_point == 0 { view.safe_point } else { view.reached_safe_point };
+    if verdicts.is_empty() && reached != 0 && is_late(reached, ms(limits.max_gc_delay).max(HOUR_MS)) {
         verdicts.push(warning(
-            format!("the safe point is {} old, although nothing holds it", duration(age_ms(facts, view.safe_point))),
+            format!("the safe point is {} old, although nothing holds it", duration(age_ms(facts, reached))),
             format!("it advances only while all regions are available; see the log of store {}", view.leader_store_id),
         ));
     }

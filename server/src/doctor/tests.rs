@@ -141,6 +141,7 @@ const FAULTS: &[Fault] = &[
     ("locks", Warning, |it, at| node(it, at).report.oldest_lock.as_mut().unwrap().start_ts = minutes_ago(31)),
     ("safe-point", Warning, |it, _| placement(it).view.snapshots[0].timestamp = minutes_ago(71)),
     ("safe-point", Warning, |it, _| placement(it).view.safe_point = minutes_ago(71)),
+    ("safe-point", Warning, |it, _| placement(it).view.reached_safe_point = minutes_ago(71)),
     ("safe-point", Warning, |it, _| {
         placement(it).view.holders.push(Holder { name: "feed/a".to_owned(), safe_point: minutes_ago(71), ttl_s: 5 });
     }),

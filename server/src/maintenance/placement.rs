@@ -5,11 +5,11 @@
 
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::state::{EventKind, RecoveryChange, State};
-use nokv_proto::metapb::{PeerRole, Region};
+use nokv_proto::metapb::Peer;
 use nokv_proto::nokvpb::{Fence, FencedStore, StoreInspection, StoreWatermarks};
 use nokv_proto::version::Version;
 use nokv_raftstore::recovery::{leap_floor, recover_stopped};
-use nokv_raftstore::{PLACEMENT_REGION, PeerId, RegionExt as _};
+use nokv_raftstore::{PLACEMENT_REGION, PeerId, RegionExt as _, has_quorum};
 
 use super::survey::{Survey, add_stores, is_lost};
 use super::{Coordinator, Error};
@@ -55,14 +55,8 @@ pub fn most_advanced(stores: &[StoreInspection]) -> Option<&StoreInspection> {
 /// True if `stores` are a majority of placement's newest membership, in both halves of a joint change.
 pub fn have_majority(stores: &[StoreInspection]) -> bool {
     let regions = stores.iter().filter_map(|store| store.placement.as_ref()?.region.as_ref());
-    let is_majority = |region: &Region, also: PeerRole| {
-        let voters = region.peers.iter().filter(|peer| peer.role() == PeerRole::Voter || peer.role() == also);
-        let living = voters.clone().filter(|peer| stores.iter().any(|store| store.store_id == peer.store_id));
-        living.count() * 2 > voters.count()
-    };
-    regions.max_by_key(|region| region.epoch().conf_ver).is_some_and(|region| {
-        is_majority(region, PeerRole::IncomingVoter) && is_majority(region, PeerRole::DemotingVoter)
-    })
+    let is_living = |peer: &Peer| stores.iter().any(|store| store.store_id == peer.store_id);
+    regions.max_by_key(|region| region.epoch().conf_ver).is_some_and(|region| has_quorum(region, is_living))
 }
 
 /// Checks that no store has a more advanced log than `me`.
@@ -215,7 +209,7 @@ pub fn rewrite<E: Engine>(
 
 #[cfg(test)]
 mod tests {
-    use nokv_proto::metapb::{Peer, RegionEpoch};
+    use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
     use nokv_proto::nokvpb::PlacementLog;
 
     use super::*;

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_proto::metapb::{PeerRole, Region};
 use nokv_proto::nokvpb::{RegionOnStore, StoreView, ViewResponse};
+use nokv_proto::view::StoreCondition as Condition;
+use nokv_raftstore::voter_sets;
 
 /// Number of regions that a reason names.
 const REGIONS_NAMED_MAX: usize = 5;
@@ -37,11 +39,8 @@ pub(super) fn reasons_against(store: u64, evidence: &Evidence) -> Vec<String> {
     for region in evidence.regions().into_values() {
         let committed = evidence.committed(region.id);
         let fault = |voter| evidence.store_fault(voter).or_else(|| evidence.replica_fault(voter, region, committed));
-        // During a joint change both the old and the new voters need a quorum.
-        let quorums = [PeerRole::IncomingVoter, PeerRole::DemotingVoter].map(|left_out| {
-            let voters = region.peers.iter().filter(|peer| ![PeerRole::Learner, left_out].contains(&peer.role()));
-            voters.map(|peer| peer.store_id).collect::<Vec<_>>()
-        });
+        let quorums = voter_sets(region).map(|voters| voters.map(|peer| peer.store_id).collect::<Vec<_>>());
+        let quorums = Vec::from_iter(quorums.into_iter().chain(evidence.voters_after_move(region, store)));
         let mut affected = quorums.iter().filter(|voters| voters.contains(&store));
         if let Some(why) = affected.find_map(|voters| shortfall(store, voters, fault)) {
             by_reason.entry(why).or_default().push(region.id);
@@ -81,6 +80,18 @@ fn named(regions: &[u64]) -> String {
 impl Evidence {
     fn store(&self, id: u64) -> Option<&StoreView> {
         self.view.stores.iter().find(|view| view.store.as_ref().is_some_and(|store| store.id == id))
+    }
+
+    /// The voters of `region` once its learner on `store` has replaced a voter, as it may before the store stops.
+    /// A learner replaces a voter that is down or being removed, and otherwise a voter that works.
+    fn voters_after_move(&self, region: &Region, store: u64) -> Option<Vec<u64>> {
+        region.peers.iter().find(|peer| peer.store_id == store && peer.role() == PeerRole::Learner)?;
+        let is_leaving =
+            |id| self.store(id).is_some_and(|it| matches!(it.state(), Condition::Down | Condition::Removing));
+        let voters = region.peers.iter().filter(|peer| peer.role() != PeerRole::Learner).map(|peer| peer.store_id);
+        let replaced =
+            voters.clone().max_by_key(|id| (is_leaving(*id), is_leaving(*id) == self.store_fault(*id).is_some()))?;
+        Some(voters.filter(|id| *id != replaced).chain([store]).collect())
     }
 
     /// Why nothing on a store can be counted on.
@@ -198,6 +209,20 @@ mod tests {
             region.peers[1..].iter_mut().for_each(|peer| peer.set_role(PeerRole::IncomingVoter));
         }
         assert_eq!(reasons_against(1, &evidence), ["region 7 would lose quorum: 0 of 1 voters would remain"]);
+    }
+
+    #[test]
+    fn a_learner_is_needed_if_it_replaces_a_working_voter_while_another_voter_is_missing() {
+        let mut evidence = cluster(4, 3);
+        for region in evidence.after.values_mut().flat_map(BTreeMap::values_mut).filter_map(|it| it.region.as_mut()) {
+            region.peers.push(Peer { id: 4, store_id: 4, role: PeerRole::Learner.into(), ..Peer::default() });
+        }
+        assert!(reasons_against(4, &evidence).is_empty());
+        evidence.after.remove(&3);
+        let why = "region 7 would lose quorum: 1 of 3 voters would remain (store 3 is unreachable)";
+        assert_eq!(reasons_against(4, &evidence), [why]);
+        evidence.view.stores[2].condition = "leaving".to_owned();
+        assert!(reasons_against(4, &evidence).is_empty(), "the learner replaces the missing voter");
     }
 
     #[test]

@@ -4,13 +4,12 @@
 
 use nokv_engine::Engine;
 use nokv_proto::eraftpb::ConfChangeType;
-use nokv_proto::metapb::RegionEpoch;
-use nokv_proto::pdpb::{RegionHeartbeatResponse, SplitRegion};
+use nokv_proto::pdpb::{ChangePeer, RegionHeartbeatResponse, SplitRegion};
 use nokv_raftstore::{
     MemberChange, MembersRequest, MergeRequest, PeerId, ProgressState, RegionError, RegionExt as _, RegionId, StoreId,
 };
 
-use crate::admin::{AdminError, RegionAdmin, SplitKey};
+use crate::admin::{AdminError, RegionAdmin, SplitKey, change_members};
 use crate::auto_split::split_in_half;
 
 /// Executes one operator step. `Ok(false)` = it is of a kind that this node does not know.
@@ -20,7 +19,7 @@ use crate::auto_split::split_in_half;
 pub async fn execute<E: Engine>(admin: &RegionAdmin<E>, step: RegionHeartbeatResponse) -> Result<bool, AdminError> {
     let raftstore = admin.raftstore();
     let region_id = RegionId(step.region_id);
-    let epoch = step.region_epoch.unwrap_or_default();
+    let (epoch, changes) = (step.region_epoch.unwrap_or_default(), member_changes(&step));
     if let Some(peer) = step.transfer_leader.and_then(|it| it.peer) {
         // Placement learns of a failed store later. An attempt would block writes, and end the lease for this term.
         let progress = raftstore.progress(region_id).await?;
@@ -45,17 +44,26 @@ pub async fn execute<E: Engine>(admin: &RegionAdmin<E>, step: RegionHeartbeatRes
         }
         return Ok(true);
     }
-    let Some((peer, kind)) = step.change_peer.and_then(|it| Some((it.peer?, it.change_type()))) else {
+    if changes.is_empty() {
         return Ok(false);
-    };
-    let (store, id) = (StoreId(peer.store_id), PeerId(peer.id));
-    let change = match kind {
-        ConfChangeType::AddLearnerNode => MemberChange::AddLearner { store, peer: id },
-        ConfChangeType::AddNode => MemberChange::AddVoter { store, peer: id },
-        ConfChangeType::RemoveNode => MemberChange::Remove(id),
-    };
-    change_members(admin, region_id, epoch, change).await?;
+    }
+    change_members(raftstore, MembersRequest { region_id, epoch, changes, forced: false }).await?;
     Ok(true)
+}
+
+/// The membership changes of a step: none, one, or those of a joint change.
+pub(super) fn member_changes(step: &RegionHeartbeatResponse) -> Vec<MemberChange> {
+    let joint = step.change_peer_v2.iter().flat_map(|it| &it.changes);
+    let change = |change: &ChangePeer| {
+        let (store, peer) = change.peer.map(|peer| (StoreId(peer.store_id), PeerId(peer.id)))?;
+        Some(match change.change_type() {
+            ConfChangeType::AddLearnerNode if step.change_peer_v2.is_some() => MemberChange::Demote(peer),
+            ConfChangeType::AddLearnerNode => MemberChange::AddLearner { store, peer },
+            ConfChangeType::AddNode => MemberChange::AddVoter { store, peer },
+            ConfChangeType::RemoveNode => MemberChange::Remove(peer),
+        })
+    };
+    step.change_peer.iter().chain(joint).filter_map(change).collect()
 }
 
 /// What a step changes, and why, for the log.
@@ -76,6 +84,10 @@ fn change_of(step: &RegionHeartbeatResponse) -> String {
     if step.split_region.is_some() {
         return "split".to_owned();
     }
+    if let Some([promoted, demoted]) = step.change_peer_v2.as_ref().map(|it| it.changes.as_slice()) {
+        let [to, from] = [promoted, demoted].map(|change| change.peer.unwrap_or_default().store_id);
+        return format!("promote to voter on store {to}, and demote the voter on store {from}");
+    }
     let Some((peer, kind)) = step.change_peer.as_ref().and_then(|it| Some((it.peer.as_ref()?, it.change_type())))
     else {
         return "unknown".to_owned();
@@ -85,14 +97,4 @@ fn change_of(step: &RegionHeartbeatResponse) -> String {
         ConfChangeType::AddNode => format!("promote to voter on store {}", peer.store_id),
         ConfChangeType::RemoveNode => format!("remove peer on store {}", peer.store_id),
     }
-}
-
-async fn change_members<E: Engine>(
-    admin: &RegionAdmin<E>,
-    region_id: RegionId,
-    epoch: RegionEpoch,
-    change: MemberChange,
-) -> Result<(), RegionError> {
-    let request = MembersRequest { region_id, epoch, changes: vec![change], forced: false };
-    crate::admin::change_members(admin.raftstore(), request).await.map(drop)
 }

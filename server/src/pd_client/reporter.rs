@@ -423,6 +423,7 @@ impl<E: Engine> Reporter<E> {
             stats.nokv_write_pressure = pressure.percent.into();
             stats.nokv_write_pressure_cause = pressure.cause.name().to_owned();
         }
+        stats.nokv_safe_point = self.admin.raftstore().safe_point();
         stats.cpu_usages = self.machine.cpu().map(cpu_usages::encode).unwrap_or_default();
         stats.damaged_regions_id = self.admin.raftstore().inconsistent_regions().iter().map(|it| it.0).collect();
         let request = StoreHeartbeatRequest { header: Some(header.clone()), stats: Some(stats), ..Default::default() };

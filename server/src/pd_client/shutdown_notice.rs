@@ -41,9 +41,10 @@ impl<E: Engine> ShutdownNotice<E> {
             return;
         }
         let header = Some(RequestHeader { cluster_id, ..RequestHeader::default() });
-        let stats =
-            Some(self.me.stats(disk_space(&self.me.workdir), self.raftstore.regions().len(), &self.health.report()));
-        let request = StoreHeartbeatRequest { header, stats, ..StoreHeartbeatRequest::default() };
+        let (space, peers) = (disk_space(&self.me.workdir), self.raftstore.regions().len());
+        let mut stats = self.me.stats(space, peers, &self.health.report());
+        stats.nokv_safe_point = self.raftstore.safe_point();
+        let request = StoreHeartbeatRequest { header, stats: Some(stats), ..StoreHeartbeatRequest::default() };
         let sent = self.link.ask(|leader| {
             let request = request.clone();
             async move { leader.client().store_heartbeat(request).await }

@@ -8,14 +8,14 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use nokv_engine::Engine;
 use nokv_proto::eraftpb::ConfChangeType;
 use nokv_proto::pdpb::{RegionHeartbeatRequest, RegionHeartbeatResponse, RequestHeader};
-use nokv_raftstore::{ProgressState, RegionId, Role};
+use nokv_raftstore::{ProgressState, RegionId, Role, is_joint};
 use parking_lot::Mutex;
 use slog::{Logger, info};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tonic::{Status, Streaming};
 
-use super::operator_steps::describe;
+use super::operator_steps::{describe, member_changes};
 use super::reporter::{StoreMachine, beat};
 use crate::admin::RegionAdmin;
 
@@ -51,7 +51,7 @@ impl<E: Engine> StepRunner<'_, E> {
                 Ok(None) => return Status::unavailable("the heartbeat stream was closed"),
                 Err(status) => return status,
             };
-            if step.change_peer.is_none() {
+            if member_changes(&step).is_empty() {
                 other.push(self.execute(step));
             } else if self.changing.lock().insert(RegionId(step.region_id)) {
                 changes.push(self.change_members(step));
@@ -64,7 +64,8 @@ impl<E: Engine> StepRunner<'_, E> {
         let (region, change) = (step.region_id, describe(&step));
         // A support bundle keeps numbers, but not those within a text.
         let leader = step.transfer_leader.as_ref().and_then(|it| it.peer);
-        let target = step.change_peer.as_ref().and_then(|it| it.peer).or(leader).map_or(0, |peer| peer.store_id);
+        let first = step.change_peer.as_ref().or(step.change_peer_v2.as_ref().and_then(|it| it.changes.first()));
+        let target = first.and_then(|it| it.peer).or(leader).map_or(0, |peer| peer.store_id);
         let executed = self.machine.execute(self.admin, step).await;
         match &executed {
             Ok(true) => info!(self.log, "operator step executed";
@@ -93,12 +94,13 @@ impl<E: Engine> StepRunner<'_, E> {
         }
     }
 
-    /// Whether the change from `conf_ver` is visible and the `learner`, if any, has caught up. `None` if another store
+    /// Whether the change from `conf_ver` is complete and the `learner`, if any, has caught up. `None` if another store
     /// leads the region.
     async fn is_ready(&self, region: RegionId, conf_ver: u64, learner: Option<u64>) -> Option<bool> {
         let raftstore = self.admin.raftstore();
         let progress = raftstore.progress(region).await.ok()?;
-        let is_visible = raftstore.region(region)?.state.region.region_epoch?.conf_ver > conf_ver;
+        let now = raftstore.region(region)?.state.region.clone();
+        let is_visible = now.region_epoch?.conf_ver > conf_ver && !is_joint(&now);
         let mut followers = progress.iter().filter(|it| it.state == ProgressState::Replicate && it.matched_index > 0);
         Some(is_visible && learner.is_none_or(|learner| followers.any(|it| it.peer.id == learner)))
     }

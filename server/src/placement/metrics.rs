@@ -61,7 +61,7 @@ pub struct ClusterFigures {
     pub operators_ended: BTreeMap<&'static str, u64>,
     /// The setting `gc-life`; zero if the safe point does not advance by itself.
     pub gc_life: Duration,
-    /// Age of the safe point, if there is one.
+    /// Age of the safe point that has reached every region, once the stores have reported one.
     pub safe_point_age: Option<Duration>,
     /// The oldest holds of the safe point: `service`, `snapshot` or `standby`, the name, and the timestamp's age.
     pub holds: Vec<(&'static str, String, Duration)>,
@@ -88,7 +88,8 @@ impl<E: Engine> Placement<E> {
         let (now_ms, reading) = (self.now_ms(), self.reading());
         let figures = self.look(|leader| {
             let present_ms = leader.allocator.lock().present_ms(reading);
-            ClusterFigures::of(leader, &counts, now_ms, present_ms)
+            let reached = self.inner.health.lock().delivery.reached(leader, now_ms);
+            ClusterFigures::of(leader, &counts, reached, now_ms, present_ms)
         });
         figures.ok()
     }
@@ -99,6 +100,7 @@ impl ClusterFigures {
     fn of(
         LeaderState { state, scheduler, .. }: &LeaderState,
         counts: &RegionCounts,
+        reached_safe_point: Option<u64>,
         now_ms: u64,
         present_ms: u64,
     ) -> Self {
@@ -139,7 +141,7 @@ impl ClusterFigures {
             operators: scheduler.operators().count() as u64,
             operators_ended: outcomes.map(|(name, outcome)| (name, ended(outcome))).into(),
             gc_life: Duration::from_millis(state.settings().gc_life_ms),
-            safe_point_age: Some(state.safe_point()).filter(|safe_point| *safe_point > 0).map(age),
+            safe_point_age: reached_safe_point.map(age),
             holds: holds
                 .into_iter()
                 .take(HOLDS_MAX)

@@ -42,6 +42,7 @@ pub use grpc::etcd::EtcdService;
 pub use grpc::feed_state::FeedStateService;
 pub(crate) use grpc::jobs::JobsService;
 pub use grpc::keyspaces::KeyspaceService;
+pub(crate) use grpc::scheduling::SchedulingService;
 pub use grpc::services::{DIRECTORY_HEADER, PdService, SchedulerService};
 pub(crate) use grpc::services::{
     MARK_HEADERS, OLD_DISK_HEADER, OLD_PLACEMENT_HEADER, OPENED_AT_HEADER, RECEIPT_HEADER, number_in,

@@ -18,6 +18,7 @@ use nokv_proto::nokvpb::grants_server::GrantsServer;
 use nokv_proto::nokvpb::jobs_server::JobsServer;
 use nokv_proto::nokvpb::placement_server::PlacementServer;
 use nokv_proto::nokvpb::raft_transport_server::SERVICE_NAME as RAFT_TRANSPORT;
+use nokv_proto::nokvpb::scheduling_server::SchedulingServer;
 use nokv_proto::nokvpb::sharding_server::ShardingServer;
 use nokv_proto::nokvpb::store_feed_server::SERVICE_NAME as STORE_FEED;
 use nokv_proto::nokvpb::store_upgrade_server::StoreUpgradeServer;
@@ -58,7 +59,7 @@ use crate::feed::FeedService;
 use crate::placement::pages;
 use crate::placement::{
     ConfirmationService, EtcdService, FeedStateService, JobsService, KeyspaceService, PdService, Placement,
-    SchedulerService, SettingsService, ShardingService, UpgradeService, ViewService, unknown_path,
+    SchedulerService, SchedulingService, SettingsService, ShardingService, UpgradeService, ViewService, unknown_path,
 };
 use crate::response_memory::{ClosableStream, LARGE_RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX, ResponseMemory};
 use crate::stall_watch::StallWatch;
@@ -267,6 +268,7 @@ fn placement_routes<E: Engine>(placement: &Placement<E>) -> Routes {
         .add_service(view)
         .add_service(ClusterSettingsServer::new(SettingsService(placement.clone())))
         .add_service(ConfirmationServer::new(ConfirmationService(placement.clone())))
+        .add_service(SchedulingServer::new(SchedulingService(placement.clone())))
         .add_service(ShardingServer::new(ShardingService(placement.clone())))
         .add_service(GrantsServer::new(ViewService::new(placement.clone())))
         .add_service(UpgradeServer::new(UpgradeService(placement.clone())))

@@ -80,6 +80,9 @@ impl<E: Engine> StandbySteps<E> {
         let context = request_context(request.context.as_ref()).or_else(|status| invalid(status.message()))?;
         let context = RequestContext { replica_read: false, stale_read: false, ..context };
         let (executor, view) = (&self.executor, self.executor.view_for_step(&context).await?);
+        if request.needs_room {
+            executor.raftstore().check_room(&view.region, &context)?;
+        }
         let limit = usize::try_from(request.limit).ok().filter(|it| (1..KEYS_MAX).contains(it)).unwrap_or(KEYS_MAX);
         let mut run = Run { executor, request, context, view, limit, response };
         let mark = run.report_mark()?;

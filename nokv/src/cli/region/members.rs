@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::args::{AddPeerArgs, RemovePeerArgs};
 use super::cluster_admin::{ClusterAdmin, Picture, Sighting, Taken};
 use super::command::{drive_until_done, leader_of, no_peer, peer_on, refused};
+use super::pause::while_paused;
 use crate::cli::exit::{Answer, Failure};
 
 /// A learner this close to the log's end has caught up: the rest comes with the messages under way.
@@ -47,10 +48,10 @@ pub(crate) async fn add_peer(args: &AddPeerArgs) -> Result<Answer, Failure> {
     }
     let deadline = args.cluster.deadline().max(Instant::now() + Duration::from_secs(args.catch_up));
     let next = |leader: &Sighting, _: &Picture| next_to_add(leader, args);
-    let done = change(&admin, region, false, deadline, next).await?;
+    let (done, note) = while_paused(&args.cluster, region, change(&admin, region, false, deadline, next)).await?;
     let role = if args.learner { "a learner" } else { "a voter" };
     let said = format!("region {region} has {role} on store {store}");
-    Ok(args.cluster.answer(region, &done, &said))
+    Ok(args.cluster.answer(region, &done, &said).with_notes(note))
 }
 
 fn next_to_add(leader: &Sighting, args: &AddPeerArgs) -> Result<Step, Failure> {
@@ -98,6 +99,10 @@ fn how_far_behind(leader: &Sighting, peer: &metapb::Peer) -> Option<String> {
 pub(crate) async fn remove_peer(args: &RemovePeerArgs) -> Result<Answer, Failure> {
     let admin = args.cluster.admin().await?;
     let (region, store) = (args.region, args.store);
+    // A mistyped store must not cancel placement's operator.
+    if let Some(known) = admin.look(region).await?.best().filter(|known| peer_on(&known.region, store).is_none()) {
+        return Err(no_peer(&known.region, store));
+    }
     let mut seen = None;
     let mut given_up = None;
     let next = |leader: &Sighting, picture: &Picture| {
@@ -125,9 +130,10 @@ pub(crate) async fn remove_peer(args: &RemovePeerArgs) -> Result<Answer, Failure
             _ => Step::Change(MemberChange { kind: Kind::Remove.into(), store_id: store, peer_id: peer.id }),
         })
     };
-    let done = change(&admin, region, args.force, args.cluster.deadline(), next).await?;
+    let removal = change(&admin, region, args.force, args.cluster.deadline(), next);
+    let (done, note) = while_paused(&args.cluster, region, removal).await?;
     let said = format!("region {region} has no peer on store {store}");
-    Ok(args.cluster.answer(region, &done, &said))
+    Ok(args.cluster.answer(region, &done, &said).with_notes(note))
 }
 
 /// Whether a store shows a peer.

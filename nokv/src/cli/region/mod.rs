@@ -7,6 +7,7 @@
 //! | `list_command.rs`, `survey.rs` | `regions`; finds the leader of each region |
 //! | `args.rs`, `command.rs`, `show.rs` | flags; `show`, `split` and `transfer-leader`; output |
 //! | `members.rs`, `merge.rs`, `refill.rs` | `add-peer` and `remove-peer`; `merge`; `refill` |
+//! | `pause.rs` | keeps placement from undoing a change of members |
 //! | `check.rs` | `check` and `replace-peer` |
 //! | `cluster_admin.rs` | `nokvpb.Admin` on all stores |
 
@@ -18,6 +19,7 @@ mod find_stores;
 pub(super) mod list_command;
 pub(super) mod members;
 pub(super) mod merge;
+mod pause;
 pub(super) mod refill;
 pub(super) mod show;
 pub(super) mod survey;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
-use nokv_proto::metapb::{self, PeerRole};
+use nokv_proto::metapb;
 use nokv_proto::nokvpb::{RaftRole, RegionOnStore};
 
 /// For each store its replicas by region, or why it has not reported them.
@@ -74,13 +74,9 @@ fn state(reports: &Reports, region: &metapb::Region, peer: &metapb::Peer) -> Pee
     };
     // A hibernated leader has no lease, and may not know that it has lost its followers or has been replaced.
     let term = |peer: &metapb::Peer| replica(reports, region.id, peer).ok().map(|it| it.term);
-    let has_majority = |joint: PeerRole| {
-        let voters = region.peers.iter().filter(|it| [PeerRole::Voter, joint].contains(&it.role()));
-        voters.clone().filter_map(term).count() * 2 > voters.count()
-    };
     if region.peers.iter().any(|other| term(other) > Some(own.term)) {
         PeerState::Follower { leader_store: None }
-    } else if own.lease_ms > 0 || (has_majority(PeerRole::IncomingVoter) && has_majority(PeerRole::DemotingVoter)) {
+    } else if own.lease_ms > 0 || nokv_raftstore::has_quorum(region, |peer| term(peer).is_some()) {
         PeerState::Leader
     } else {
         PeerState::Unreachable { reason: "it led last, but no majority responds".to_owned() }

@@ -72,7 +72,7 @@ fn view_json(view: &ViewResponse) -> Value {
         "regions_lacking_replicas": view.regions_lacking_replicas,
         "operators": operators.collect::<Value>(),
         "replication": crate::replication_view::replication_json(view),
-        "safe_point_ms": time_ms(view.safe_point),
+        "safe_point_ms": time_ms(view.safe_point), "reached_safe_point_ms": time_ms(view.reached_safe_point),
         "holds": holds.map(|(at, name)| json!({ "name": name, "time_ms": time_ms(at) })).collect::<Value>(),
         "problems": problems.collect::<Value>(),
     })

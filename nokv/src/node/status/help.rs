@@ -43,7 +43,7 @@ const HELP: &[(&str, &str)] = &[
     ("nokv_placement_regions", "Regions of the cluster."),
     ("nokv_placement_regions_under_replicated", "Regions with too few voters on connected stores."),
     ("nokv_placement_replication_lag_seconds", "Age of the standby's resolved timestamp, by this cluster's role."),
-    ("nokv_placement_safe_point_age_seconds", "Age of the cluster's safe point."),
+    ("nokv_placement_safe_point_age_seconds", "Age of the safe point that has reached every region."),
     ("nokv_placement_safe_point_hold_age_seconds", "Age of the timestamp that a service, snapshot or standby holds."),
     ("nokv_placement_stores", "Stores of the cluster, by state."),
     ("nokv_read_cache_bytes", "Memory used by the read cache."),

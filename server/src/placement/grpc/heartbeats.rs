@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tonic::{Code, Status, Streaming};
 
 use super::calls::last_of;
-use super::wire::{flow, header, next_step, refusal, report};
+use super::wire::{flow, header, refusal, report};
 use crate::placement::Grant;
 use crate::placement::leader::leader_loop::Job;
 use crate::placement::leader::pushes::pushed_between;
@@ -55,6 +55,7 @@ impl<E: Engine> Placement<E> {
                 self.inner.health.lock().on_heartbeat(id, stats.network_slow_scores.into_iter().collect());
                 self.inner.health.lock().on_inconsistent_regions(id, stats.damaged_regions_id);
                 self.inner.health.lock().on_stray_regions(id, stats.nokv_stray_regions);
+                self.inner.health.lock().delivery.on_heartbeat(id, stats.nokv_safe_point);
             }
             (known, leader.durable_version, leader.stores_digest)
         })?;
@@ -87,12 +88,12 @@ impl<E: Engine> Placement<E> {
         &self,
         request: RegionHeartbeatRequest,
     ) -> Result<Option<RegionHeartbeatResponse>, Status> {
-        let cluster_id = self.check_cluster(request.header.as_ref())?;
+        self.check_cluster(request.header.as_ref())?;
         let (answer, receiver) = oneshot::channel();
         let job = Job::Heartbeat(Box::new(report(request)), answer);
         self.inner.jobs.send(job).await.map_err(|_| PlacementError::Stopping)?;
         match receiver.await.unwrap_or(Err(PlacementError::Stopping)) {
-            Ok(next) => Ok(next.map(|it| next_step(cluster_id, it))),
+            Ok(next) => Ok(next),
             // An old report needs no error: whoever sent it will report anew.
             Err(PlacementError::Refused(_)) => Ok(None),
             Err(error) => Err(error.into()),

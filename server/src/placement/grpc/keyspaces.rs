@@ -60,7 +60,8 @@ impl<E: Engine> Placement<E> {
             let now_ms = self.now_ms();
             let steps = self.look(|leader| {
                 let is_parted = is_parted(&leader.state, id);
-                (!is_parted).then(|| leader.scheduler.part_keyspace(&leader.state, id, now_ms))
+                let steps = (!is_parted).then(|| leader.scheduler.part_keyspace(&leader.state, id, now_ms));
+                steps.map(|steps| leader.responses(steps))
             })?;
             let Some(steps) = steps else { return Ok(()) };
             self.push(steps);

@@ -8,6 +8,7 @@
 //! | `heartbeats.rs`, `watch.rs` | heartbeats and other streams; streams of changes |
 //! | `gc_states.rs`, `keyspace_safe_points.rs`, `holds.rs` | safe points, and who holds them |
 //! | `keyspaces.rs`, `global_config.rs`, `etcd.rs` | keyspaces; what PD's clients store and ask of etcd |
+//! | `scheduling.rs` | `nokvpb.Scheduling`: pauses a region for a manual change |
 //! | `sharding.rs` | `nokvpb.Sharding`: splits a new sharded space |
 //! | `upgrade.rs` | `nokvpb.Upgrade`: the cluster version |
 //! | `confirmation.rs` | `nokvpb.Confirmation`: commits that wait for a standby |
@@ -32,6 +33,7 @@ pub(super) mod keyspace_safe_points;
 pub(super) mod keyspaces;
 pub(super) mod lookups;
 mod metadata;
+pub(super) mod scheduling;
 pub(super) mod services;
 pub(super) mod settings;
 pub(super) mod sharding;

@@ -189,6 +189,7 @@ fn view(leader: &LeaderState, health: &StoreHealth, now_ms: u64, present_ms: u64
         ended: leader.scheduler.ended().rev().take(ended_max).map(|it| ended(it, now_ms)).collect(),
         counts: counts(leader),
         safe_point: state.safe_point(),
+        reached_safe_point: health.delivery.reached(leader, now_ms).unwrap_or(0),
         cluster_version: leader.durable_version.to_string(),
         generation: state.lineage().last_change().copied(),
         snapshots: state

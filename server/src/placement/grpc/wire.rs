@@ -9,8 +9,8 @@ use nokv_proto::eraftpb::ConfChangeType;
 use nokv_proto::metapb::{Peer, PeerRole, Region};
 use nokv_proto::nokvpb::PlacementChangeResponse;
 use nokv_proto::pdpb::{
-    self, ChangePeer, CheckPolicy, Error, ErrorType, Merge, RegionHeartbeatRequest, RegionHeartbeatResponse,
-    ResponseHeader, SplitRegion, TransferLeader,
+    self, ChangePeer, ChangePeerV2, CheckPolicy, Error, ErrorType, Merge, RegionHeartbeatRequest,
+    RegionHeartbeatResponse, ResponseHeader, SplitRegion, TransferLeader,
 };
 use nokv_raftstore::{PeerId, StoreId};
 use tonic::Status;
@@ -95,8 +95,8 @@ pub(super) fn flow(interval: Option<pdpb::TimeInterval>, counts: [u64; 4]) -> Fl
     Flow { write_bytes, records, read_bytes, lookups }
 }
 
-/// An operator step, as the answer to a region's heartbeat.
-pub(crate) fn next_step(cluster_id: u64, next: NextStep) -> RegionHeartbeatResponse {
+/// An operator step as the response to a region heartbeat. A promotion demotes `demoted` in the same joint change.
+pub(crate) fn next_step(cluster_id: u64, next: NextStep, demoted: Option<Peer>) -> RegionHeartbeatResponse {
     let mut answer = RegionHeartbeatResponse {
         header: Some(header(cluster_id)),
         region_id: next.region.0,
@@ -108,7 +108,13 @@ pub(crate) fn next_step(cluster_id: u64, next: NextStep) -> RegionHeartbeatRespo
     let change = |peer: Peer, kind: ConfChangeType| Some(ChangePeer { peer: Some(peer), change_type: kind.into() });
     match next.step {
         OperatorStep::AddLearner(peer) => answer.change_peer = change(peer, ConfChangeType::AddLearnerNode),
-        OperatorStep::Promote(peer) => answer.change_peer = change(peer, ConfChangeType::AddNode),
+        OperatorStep::Promote(peer) => match demoted {
+            Some(demoted) => {
+                let changes = [change(peer, ConfChangeType::AddNode), change(demoted, ConfChangeType::AddLearnerNode)];
+                answer.change_peer_v2 = Some(ChangePeerV2 { changes: changes.into_iter().flatten().collect() });
+            }
+            None => answer.change_peer = change(peer, ConfChangeType::AddNode),
+        },
         OperatorStep::Remove(peer) => answer.change_peer = change(peer, ConfChangeType::RemoveNode),
         OperatorStep::Transfer(peer) => {
             answer.transfer_leader = Some(TransferLeader { peer: Some(peer), peers: Vec::new() });
@@ -154,7 +160,7 @@ mod tests {
     fn response(step: OperatorStep) -> RegionHeartbeatResponse {
         let epoch = RegionEpoch { conf_ver: 2, version: 3 };
         let (leader, reason) = (Peer { id: 1, ..Peer::default() }, "it is one too many".to_owned());
-        next_step(7, NextStep { region: RegionId(5), epoch, leader, step, reason })
+        next_step(7, NextStep { region: RegionId(5), epoch, leader, step, reason }, None)
     }
 
     #[test]

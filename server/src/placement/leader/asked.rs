@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_engine::Engine;
-use nokv_placement::schedule::{NextStep, Unwilling};
+use nokv_placement::schedule::Unwilling;
 use nokv_proto::pdpb::*;
 use nokv_raftstore::RegionId;
 use tokio::time::Instant;
@@ -103,7 +103,7 @@ impl<E: Engine> Placement<E> {
 }
 
 /// Begins what can be begun now. The regions that begin at one of the keys already, and steps for the others' leaders.
-fn split(leader: &mut LeaderState, keys: &BTreeSet<Bytes>, now_ms: u64) -> (Vec<u64>, Vec<NextStep>) {
+fn split(leader: &mut LeaderState, keys: &BTreeSet<Bytes>, now_ms: u64) -> (Vec<u64>, Vec<RegionHeartbeatResponse>) {
     let (mut begun, mut steps) = (Vec::new(), Vec::new());
     let mut wanted: BTreeMap<RegionId, Vec<Bytes>> = BTreeMap::new();
     for key in keys {
@@ -119,7 +119,7 @@ fn split(leader: &mut LeaderState, keys: &BTreeSet<Bytes>, now_ms: u64) -> (Vec<
         // What cannot be done now is tried again at the next look.
         steps.extend(leader.scheduler.split(&leader.state, region, split_keys, now_ms).ok().flatten());
     }
-    (begun, steps)
+    (begun, leader.responses(steps))
 }
 
 fn check_count(count: usize) -> Result<(), Status> {

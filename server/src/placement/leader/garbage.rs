@@ -3,7 +3,7 @@
 //!
 //! Placement's record comes first: from then on nobody can hold anything below. Then whoever leads ends the older
 //! transactions and sends the safe point to every region, as `nokv gc` does. If it fails half-way, the next turn, here
-//! or on another leader, does it again.
+//! or on another leader, does it again. So the record is no measure of progress; `Delivery::reached` is.
 //!
 //! There is one way for the safe point to rise, [`Placement::raise_safe_point`], whoever wants it: the timer here, PD's
 //! clients by `UpdateGCSafePoint`, and every store that gets one by `KvGC` (`agreed.rs`).
@@ -17,7 +17,6 @@ use nokv_placement::state::{Command, Refusal, Reply};
 use slog::{Logger, info, warn};
 use tokio::time::Instant;
 
-use crate::placement::problems::garbage::Delivery;
 use crate::placement::{Placement, PlacementError};
 
 /// How often it is looked whether a turn is due.
@@ -43,8 +42,11 @@ impl<E: Engine> Placement<E> {
     /// Records for the list of problems that a turn has failed, or else that nothing is left to send.
     fn note_delivery(&self, error: Option<String>) {
         let delivery = &mut self.inner.health.lock().delivery;
-        let done_ms = if error.is_some() { delivery.done_ms } else { Some(self.now_ms()) };
-        *delivery = Delivery { done_ms, notice_ms: 0, error };
+        if error.is_none() {
+            delivery.done_ms = Some(self.now_ms());
+        }
+        delivery.notice_ms = 0;
+        delivery.error = error;
     }
 
     /// Has the safe point rise to `target`, as far as no service and no named snapshot needs what is older; where it

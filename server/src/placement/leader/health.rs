@@ -65,10 +65,13 @@ impl Trouble {
 
     /// `state` is the store's state as it is shown. `here` is the store that leads placement.
     pub(crate) fn problem(self, store: StoreId, state: StoreCondition, here: StoreId) -> Problem {
-        let start = format!(
-            "start its node, or replace the store if its disk is lost; if the node runs, check the network between \
-             store {store} and store {here}, which leads placement"
-        );
+        let start = match state {
+            StoreCondition::Removing => format!("wait for its removal, which `nokv store show {store}` shows"),
+            _ => format!(
+                "start its node, or replace the store if its disk is lost; if the node runs, check the network between \
+                 store {store} and store {here}, which leads placement"
+            ),
+        };
         let (cause, remedy) = match self {
             Trouble::NotHeardOf(ms) => (
                 format!("has not sent a heartbeat since the placement leader was elected {} s ago", ms / 1_000),

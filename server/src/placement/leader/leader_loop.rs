@@ -9,10 +9,10 @@ use std::time::Duration;
 use nokv_access::Caller;
 use nokv_engine::{Engine, WriteBatch};
 use nokv_placement::regions::Report;
-use nokv_placement::schedule::NextStep;
 use nokv_placement::state::{Command, IDS_MAX, LoadError, Reply, Settings, State};
 use nokv_proto::accesspb::AccessChange;
 use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::pdpb::RegionHeartbeatResponse;
 use nokv_proto::version::Version;
 use nokv_raftstore::{Proposal, RegionExt as _, Role, StoreError, StoreId};
 use parking_lot::Mutex;
@@ -50,7 +50,7 @@ pub(crate) enum Job {
     /// Reads or changes what has no command; answered when the batch is applied.
     Work(StateWork, Answer<Reply>),
     /// A region's leader is heard of; answered at once with what it is to do.
-    Heartbeat(Box<Report>, Answer<Option<NextStep>>),
+    Heartbeat(Box<Report>, Answer<Option<RegionHeartbeatResponse>>),
     /// Raises the cluster version, given the stores whose directories are fenced; answered when it is applied.
     FinishUpgrade(BTreeMap<StoreId, Version>, Answer<Finished>),
 }
@@ -65,7 +65,7 @@ enum PendingReply {
 #[derive(Default)]
 struct Durable {
     peer_ids: Option<(u64, u32)>,
-    next_steps: Vec<NextStep>,
+    next_steps: Vec<RegionHeartbeatResponse>,
 }
 
 /// The task that decides while this node leads placement.
@@ -263,7 +263,7 @@ impl<E: Engine> LeaderLoop<E> {
             let LeaderState { scheduler, state, peer_ids, .. } = leader;
             let next_id = state.next_id();
             let tick = scheduler.tick(state, now_ms, &mut || peer_ids.take(next_id));
-            durable.next_steps.extend(tick.next_steps);
+            durable.next_steps.extend(leader.responses(tick.next_steps));
             for command in tick.commands {
                 if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
                     warn!(self.placement.inner.log, "a scheduler command was rejected"; "why" => %refusal);
@@ -271,7 +271,8 @@ impl<E: Engine> LeaderLoop<E> {
             }
         }
         let LeaderState { scheduler, state, peer_ids, .. } = leader;
-        durable.next_steps.extend(scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id())));
+        let resumed = scheduler.resume(state, now_ms, &mut || peer_ids.take(state.next_id()));
+        durable.next_steps.extend(leader.responses(resumed));
         durable
     }
 
@@ -352,9 +353,8 @@ fn decide(
             let next = taken.map_err(PlacementError::from).map(|_| {
                 let LeaderState { scheduler, state, peer_ids, .. } = leader;
                 let next_id = state.next_id();
-                scheduler
-                    .on_region(state, id, now_ms, &mut || peer_ids.take(next_id))
-                    .filter(|_| !state.is_recovering())
+                let next = scheduler.on_region(state, id, now_ms, &mut || peer_ids.take(next_id));
+                leader.responses(next).pop().filter(|_| !leader.state.is_recovering())
             });
             // Whoever reported may have gone away.
             let _ = answer.send(next);

@@ -9,10 +9,12 @@ use futures_util::stream::poll_fn;
 use nokv_engine::Engine;
 use nokv_placement::schedule::NextStep;
 use nokv_proto::pdpb::RegionHeartbeatResponse;
+use nokv_proto::version::Feature;
 use nokv_raftstore::StoreId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::leader_state::LeaderState;
 use crate::placement::Placement;
 use crate::placement::grpc::heartbeats::Answers;
 use crate::placement::grpc::wire::next_step;
@@ -52,11 +54,22 @@ impl Pushes {
 
 impl<E: Engine> Placement<E> {
     /// Has regions' leaders begin with what was decided without a heartbeat of theirs.
-    pub(crate) fn push(&self, next_steps: Vec<NextStep>) {
-        for it in next_steps {
-            let store = StoreId(it.leader.store_id);
-            self.inner.pushes.push(store, next_step(self.cluster_id(), it));
+    pub(crate) fn push(&self, steps: Vec<RegionHeartbeatResponse>) {
+        for step in steps {
+            self.inner.pushes.push(StoreId(step.target_peer.unwrap_or_default().store_id), step);
         }
+    }
+}
+
+impl LeaderState {
+    /// The responses that tell leaders to execute the steps which the scheduler has just returned.
+    pub(crate) fn responses(&self, steps: impl IntoIterator<Item = NextStep>) -> Vec<RegionHeartbeatResponse> {
+        let is_joint_enabled = self.durable_version.require(Feature::JointMoves).is_ok();
+        let response = |next| {
+            let demoted = self.scheduler.demoted_by(&self.state, &next).filter(|_| is_joint_enabled);
+            next_step(self.state.cluster_id(), next, demoted)
+        };
+        steps.into_iter().map(response).collect()
     }
 }
 

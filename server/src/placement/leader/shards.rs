@@ -107,9 +107,11 @@ impl<E: Engine> Placement<E> {
         let part = AccountId::of_key(&directory_key);
         let Some(space) = record.and_then(|record| sharded_space(part, &record)) else { return Ok(false) };
         let now_ms = self.now_ms();
-        let steps = self.look(|LeaderState { scheduler, state, .. }| {
+        let steps = self.look(|leader| {
+            let LeaderState { scheduler, state, .. } = leader;
             let lacks_splits = scheduler.add_sharded_space(&space) && !space.is_split(state);
-            lacks_splits.then(|| scheduler.split_shards(state, &space, now_ms))
+            let steps = lacks_splits.then(|| scheduler.split_shards(state, &space, now_ms));
+            steps.map(|steps| leader.responses(steps))
         })?;
         Ok(steps.map(|steps| self.push(steps)).is_some())
     }

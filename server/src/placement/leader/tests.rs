@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nokv_client::PlacementLink;
 use nokv_engine::{MemoryEngine, SharedRaftLog};
+use nokv_percolator::Timestamp;
 use nokv_placement::clock::ClockReading;
 use nokv_placement::regions::{Flow, Report};
 use nokv_placement::state::{Command, Settings};
@@ -122,6 +123,49 @@ async fn a_stray_replica_is_a_problem_only_while_all_keys_are_served() {
     assert!(is_shown(vec![50]).await);
     assert!(!is_shown(vec![101]).await, "that region exists");
     assert!(!is_shown(Vec::new()).await);
+    placement.raftstore().stop();
+    running.join();
+}
+
+#[tokio::test]
+async fn a_new_leader_takes_the_age_of_the_safe_point_from_the_stores() {
+    let elapsed_ms = Arc::new(AtomicU64::new(0));
+    let (placement, running) = leader(elapsed_ms.clone()).await;
+    let ago = |minutes: u64| Timestamp::compose(1_800_000_000_000 - minutes * 60_000, 0).0;
+    let age_minutes = || placement.cluster_figures().unwrap().safe_point_age.map(|age| (age.as_secs() + 30) / 60);
+    let beat = async |store_id: u64, minutes: u64| {
+        let stats = Some(StoreStats { store_id, nokv_safe_point: ago(minutes), ..StoreStats::default() });
+        placement.store_heartbeat(StoreHeartbeatRequest { stats, ..Default::default() }).await.unwrap();
+    };
+    let report = async |id: u64, start: &str, end: &str, led_by: u64| {
+        let peer = |store_id: u64| Peer { id: 10 * id + store_id, store_id, ..Peer::default() };
+        let (start_key, end_key) = (start.as_bytes().to_vec().into(), end.as_bytes().to_vec().into());
+        let (region_epoch, peers) = (Some(RegionEpoch { conf_ver: 9, version: 9 }), vec![peer(5), peer(6), peer(7)]);
+        let region = Region { id, start_key, end_key, region_epoch, peers, ..Region::default() };
+        let report = Report { region: region.into(), leader: Some(peer(led_by)), term: led_by, ..Report::default() };
+        placement.decide(Command::Report(report.into())).await.unwrap();
+    };
+    for (id, address) in [(5, "five:1"), (6, "six:1"), (7, "seven:1")] {
+        placement.decide(Command::PutStore { store: store(id, address), directory: id }).await.unwrap();
+    }
+    report(100, "", "raw key: 1", 5).await;
+    report(101, "raw key: 1", "raw key: 2", 6).await;
+    report(102, "raw key: 2", "", 5).await;
+    assert_eq!(placement.raise_safe_point(ago(10)).await.unwrap(), ago(10));
+    placement.inner.health.lock().delivery.on_heartbeat(StoreId(5), ago(500));
+    assert_eq!(age_minutes(), None, "neither the record counts, nor a heartbeat of an earlier term");
+    beat(6, 180).await;
+    assert_eq!(age_minutes(), None, "store 6 leads only raw keys, and the others may be ahead of it");
+    beat(7, 60).await;
+    elapsed_ms.fetch_add(4_000, Ordering::Relaxed);
+    assert_eq!(age_minutes(), Some(60), "store 5 is down, and no store has a later safe point");
+    beat(5, 70).await;
+    assert_eq!(age_minutes(), Some(70));
+    report(102, "raw key: 2", "", 6).await;
+    assert_eq!(age_minutes(), Some(180));
+    beat(5, 10).await;
+    beat(6, 10).await;
+    assert_eq!(age_minutes(), Some(10), "store 7 is behind, but leads nothing");
     placement.raftstore().stop();
     running.join();
 }

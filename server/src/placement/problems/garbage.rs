@@ -1,11 +1,17 @@
 //! Whether garbage is being removed: the safe point reaches every region, and nobody holds it back for long.
 //! The holds of backups and of a standby are needed; if these fall behind, they have a problem of their own.
 
-use nokv_percolator::Timestamp;
-use nokv_placement::state::{State, seconds_left};
+use std::collections::BTreeMap;
+
+use nokv_percolator::{Key, Timestamp};
+use nokv_placement::state::{State, StoreRecord, seconds_left};
+use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::Problem;
+use nokv_raftstore::StoreId;
 
 use crate::doctor::words::{date_of, duration};
+use crate::placement::leader::health::DISCONNECTED_MS;
+use crate::placement::leader::leader_state::LeaderState;
 
 /// For how long a snapshot or a service may delay garbage collection.
 const DELAY_MS_MAX: u64 = 3_600_000;
@@ -13,7 +19,7 @@ const DELAY_MS_MAX: u64 = 3_600_000;
 const TURN_MS: u64 = 20_000;
 const REGION_MS: u64 = 20;
 
-/// How far `keep_safe_point` is.
+/// How far `keep_safe_point` is, and which safe points the stores have.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
     /// When it last had nothing left to send, in placement's time; `None` until it runs.
@@ -22,19 +28,68 @@ pub(crate) struct Delivery {
     pub(crate) notice_ms: u64,
     /// Why its last turn failed.
     pub(crate) error: Option<String>,
+    /// The safe point in each store's last heartbeat to this node, which may be of an earlier term; 0 = none.
+    reported: BTreeMap<StoreId, u64>,
 }
 
 impl Delivery {
-    pub(super) fn problem(&self, regions: usize, now_ms: u64) -> Option<Problem> {
+    /// Records the safe point in a store's heartbeat.
+    pub(crate) fn on_heartbeat(&mut self, store: StoreId, safe_point: u64) {
+        self.reported.insert(store, safe_point);
+    }
+
+    /// The safe point that has reached every region: the lowest among the stores that lead one. `None` until a store
+    /// has reported one in this term. Every report of the progress of garbage collection uses this value.
+    ///
+    /// A store that has been down since the election is left out. If a region is unavailable without it, no other
+    /// store gets a new safe point either, so the result is at most one turn too high.
+    pub(crate) fn reached(&self, leader: &LeaderState, now_ms: u64) -> Option<u64> {
+        let (map, scheduler) = (leader.state.regions(), &leader.scheduler);
+        let is_heard = |store: StoreId| scheduler.last_word(store, now_ms).is_some();
+        let has_peers = |store: StoreId| map.on_store(store).peers() > 0;
+        let leads = |store: StoreId| {
+            let mut led = map.on_store(store).leaders.iter().filter_map(|id| map.get(*id));
+            led.any(|info| has_user_keys(&info.region))
+        };
+        let reported = self.reported.iter().map(|(store, safe_point)| (*store, *safe_point));
+        let reported = reported.filter(|&(store, safe_point)| safe_point > 0 && is_heard(store) && has_peers(store));
+        if let Some(lowest) = reported.clone().filter(|it| leads(it.0)).map(|it| it.1).min() {
+            return Some(lowest);
+        }
+        // No leader has reported. A follower may be far behind after a restart, so wait for all, and take the highest.
+        let is_awaited = |store: StoreId| {
+            has_peers(store) && !is_heard(store) && scheduler.heartbeat_age_ms(store, now_ms) < DISCONNECTED_MS
+        };
+        if leader.state.stores().map(StoreRecord::id).any(is_awaited) {
+            return None;
+        }
+        reported.map(|it| it.1).max()
+    }
+
+    /// The problem of a turn that is overdue. `now_ms` is placement's own time, `present_ms` that of its timestamps.
+    pub(super) fn problem(
+        &self,
+        regions: usize,
+        reached: Option<u64>,
+        now_ms: u64,
+        present_ms: u64,
+    ) -> Option<Problem> {
         let waited_ms = now_ms.saturating_sub(self.done_ms?);
         let (why, more_ms) = match &self.error {
             Some(error) => (format!(": {error}"), 0),
             None => (String::new(), self.notice_ms + REGION_MS * regions as u64),
         };
-        let cause = format!("the safe point has not reached every region for {}{why}", duration(waited_ms));
+        let age = reached.map(|reached| duration(present_ms.saturating_sub(Timestamp(reached).physical_ms())));
+        let age = age.map(|age| format!(", and the last one that did is {age} old")).unwrap_or_default();
+        let cause = format!("the safe point has not reached every region{age}{why}");
         let remedy = "old versions are removed only while all regions are available, so check them with `nokv doctor`";
         (waited_ms > TURN_MS + more_ms).then(|| Problem::warning("garbage", cause, remedy))
     }
+}
+
+/// A region between two raw keys may have no transactional key. No safe point is sent to it.
+fn has_user_keys(region: &Region) -> bool {
+    region.end_key.is_empty() || Key::first_from(&region.start_key) < Key::first_from(&region.end_key)
 }
 
 /// The snapshots and services that keep much more than `gc-life` and the needed holds do.
@@ -90,12 +145,14 @@ mod tests {
 
     #[test]
     fn a_turn_may_take_longer_in_a_large_cluster_unless_it_has_failed() {
-        assert_eq!(Delivery::default().problem(1, 90_000), None);
+        let reached = Some(Timestamp::compose(4_000, 0).0);
+        let problem = |delivery: &Delivery, regions, now_ms| delivery.problem(regions, reached, now_ms, 70_000);
+        assert_eq!(problem(&Delivery::default(), 1, 90_000), None);
         let mut delivery = Delivery { done_ms: Some(0), ..Delivery::default() };
-        assert!(delivery.problem(1, 20_000).is_none() && delivery.problem(1, 21_000).is_some());
-        assert_eq!(delivery.problem(1_000, 21_000), None);
+        assert!(problem(&delivery, 1, 20_000).is_none() && problem(&delivery, 1, 21_000).is_some());
+        assert_eq!(problem(&delivery, 1_000, 21_000), None);
         delivery.error = Some("no leader".to_owned());
-        assert!(delivery.problem(1_000, 21_000).unwrap().cause.ends_with("for 21 s: no leader"));
+        assert!(problem(&delivery, 1_000, 21_000).unwrap().cause.ends_with("is 66 s old: no leader"));
     }
 
     #[test]

@@ -96,7 +96,8 @@ impl<E: Engine> Placement<E> {
                 problems.extend(replication::problem(record, replication_lag_ms(record, present_ms), is_held));
             }
             if !failpoint::is_on(HIDE_STUCK_GARBAGE) && state.settings().gc_life_ms != 0 {
-                problems.extend(health.delivery.problem(state.regions().len(), now_ms));
+                let reached = health.delivery.reached(leader, now_ms);
+                problems.extend(health.delivery.problem(state.regions().len(), reached, now_ms, present_ms));
                 problems.extend(garbage::hold_problems(state, present_ms));
             }
             if failpoint::is_on(KEEP_SOLVED_PROBLEMS) {

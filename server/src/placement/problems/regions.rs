@@ -7,7 +7,7 @@ use nokv_placement::regions::RegionInfo;
 use nokv_placement::state::StoreRecord;
 use nokv_proto::nokvpb::Problem;
 use nokv_proto::view::StoreCondition;
-use nokv_raftstore::StoreId;
+use nokv_raftstore::{StoreId, has_quorum};
 
 use super::census::RegionCounts;
 use crate::disk_space::default_reserve;
@@ -20,6 +20,7 @@ pub(crate) const START_NODES: &str =
     "start the missing nodes, or see `nokv recover --help` if they are permanently lost";
 pub(crate) const FOLLOW_REPAIR: &str =
     "start the nodes that are down, or follow the repair with `nokv operator list`, which needs stores with free space";
+const MORE_STORES: &str = "add nodes with --join, or lower the number with `nokv cluster set replicas`";
 pub(crate) const FREE_SPACE: &str = "enlarge the disk, add a node, or delete data";
 
 /// What the health of a region depends on, beside its own report.
@@ -42,8 +43,7 @@ impl Surroundings {
             _ => None,
         };
         let state = &leader.state;
-        let voters_wanted = (state.settings().replicas as usize).min(state.stores_up().count());
-        Self { missing: state.stores().filter_map(missing).collect(), voters_wanted, now_ms }
+        Self { missing: state.stores().filter_map(missing).collect(), voters_wanted: state.wanted_replicas(), now_ms }
     }
 
     /// An unreachable store counts, because the one that reports it may be cut off itself.
@@ -56,7 +56,7 @@ impl Surroundings {
     }
 
     pub(crate) fn has_majority(&self, info: &RegionInfo) -> bool {
-        self.running_voters(info) * 2 > info.voters().count()
+        has_quorum(&info.region, |peer| self.runs(peer.store_id))
     }
 
     /// The map keeps the last leader that reported, and only leaders report.
@@ -86,6 +86,11 @@ pub(super) fn problems(
         if matches!(condition, StoreCondition::Up | StoreCondition::Lagging) {
             problems.extend(health.throttling_problem(id));
         }
+        if leader.scheduler.is_removal_blocked(state, id, now_ms) {
+            let cause = format!("the removal of store {id} is blocked: no other store can take its replicas");
+            let remedy = format!("add or start a node, free disk space, or run `nokv store cancel-remove {id}`");
+            problems.push(Problem::warning("stores", cause, remedy));
+        }
         if is_all_served && condition != StoreCondition::Tombstone {
             problems.extend(health.stray_problem(id, state.regions()));
         }
@@ -106,7 +111,12 @@ pub(super) fn problems(
         problems.push(Problem::failure("regions", format!("{count} regions have no known leader"), FIND));
     }
     if let count @ 1.. = counts.lacking_replicas {
-        problems.push(Problem::warning("regions", format!("{count} regions have too few replicas"), FOLLOW_REPAIR));
+        let (stores, wanted) = (state.stores_up().count(), state.wanted_replicas());
+        let remedy = match stores < wanted {
+            true => &format!("{wanted} replicas need {wanted} stores, and the cluster has {stores}; {MORE_STORES}"),
+            false => FOLLOW_REPAIR,
+        };
+        problems.push(Problem::warning("regions", format!("{count} regions have too few replicas"), remedy));
     }
     // Every split leaves a gap for a moment.
     if state.regions().has_gap() {

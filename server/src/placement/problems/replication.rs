@@ -16,6 +16,8 @@ const RUN: &str = "check that a replicator is running";
 const PROMOTED: &str = "if the standby was promoted, keep clients away from here and see `nokv replication rejoin`";
 const COPY: &str = "check that `nokv replication run` is running, and see `nokv replication status` on the standby";
 const REPEAT: &str = "if it was interrupted, run it again";
+const FENCE: &str = "keep clients away from it, and fence it with `nokv replication run` or `nokv replication rejoin`; \
+                     if it is lost for good, run `nokv replication stop` here";
 
 /// `is_held`: garbage collection waits for the standby.
 pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) -> Option<Problem> {
@@ -38,6 +40,10 @@ pub(super) fn problem(record: &ReplicationRecord, lag_ms: u64, is_held: bool) ->
         (_, Phase::Draining | Phase::Demoting | Phase::Promoting | Phase::Opening) => {
             failure("a switchover or promotion is not finished, and writes are refused", REPEAT)
         }
+        (Role::None, _) if record.peer_unfenced => warning(
+            &format!("the former primary, cluster {}, is not fenced and may accept writes", record.peer_cluster_id),
+            FENCE,
+        ),
         (Role::Standby, Phase::Preparing) => failure("`nokv replication start` is not finished", REPEAT),
         (Role::Standby, Phase::Rejoining) => failure("`nokv replication rejoin` is not finished", REPEAT),
         (Role::Standby, _) if record.readable_from_ts == 0 => {

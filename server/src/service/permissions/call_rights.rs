@@ -35,6 +35,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.Placement" => our_placement(method),
         "nokvpb.ClusterSettings" | "nokvpb.StoreSettings" | "nokvpb.EventLog" => settings(method),
         "nokvpb.Consistency" => consistency(method),
+        "nokvpb.Scheduling" => (method == "PauseRegion").then_some(OPERATE),
         "nokvpb.Sharding" => (method == "SpreadSpace").then_some(Needs::User),
         "nokvpb.Upgrade" | "nokvpb.StoreUpgrade" => upgrade(method),
         "nokvpb.SlowLog" => (method == "ListSlowRequests").then_some(MONITOR),
@@ -48,11 +49,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "nokvpb.ChangeFeed" => (method == "Subscribe").then_some(Needs::Keys),
         "nokvpb.StoreFeed" => (method == "Follow").then_some(Needs::Keys),
         "nokvpb.Confirmation" => (method == "GetConfirmation").then_some(Needs::User),
-        "nokvpb.FeedState" => match method {
-            "GetFeed" => Some(Needs::User),
-            "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
-            _ => None,
-        },
+        "nokvpb.FeedState" => feed_state(method),
         "nokvpb.Formation" => formation(method),
         "nokvpb.Jobs" => jobs(method),
         "nokvpb.Statistics" => (method == "GetStoreStatistics").then_some(MONITOR),
@@ -254,6 +251,14 @@ fn backup(method: &str) -> Option<Needs> {
         "ExportRange" => Needs::Node,
         _ => return None,
     })
+}
+
+fn feed_state(method: &str) -> Option<Needs> {
+    match method {
+        "GetFeed" => Some(Needs::User),
+        "StartLogBackup" | "StopLogBackup" | "GetLogBackup" => Some(ADMIN),
+        _ => None,
+    }
 }
 
 fn formation(method: &str) -> Option<Needs> {

@@ -79,6 +79,14 @@ impl Side<'_> {
         }
         self.mark(State::Draining, 0).await.map(drop)
     }
+
+    /// Ends the warning of this promoted cluster that its former primary is not fenced.
+    pub(crate) async fn end_fence_warning(&mut self) -> Result<()> {
+        if !self.record.peer_unfenced {
+            return Ok(());
+        }
+        self.change(|record| record.peer_unfenced = false).await
+    }
 }
 
 impl Site {

@@ -90,6 +90,15 @@ impl Side<'_> {
         }
     }
 
+    /// Checks that every region has the disk space to accept writes. Below cluster version 0.4 it checks nothing.
+    pub(crate) async fn require_room(&self) -> Result<()> {
+        if !self.has_histories() {
+            return Ok(());
+        }
+        let request = StandbyStepRequest { needs_room: true, limit: 1, ..self.inspection(Subject::RawKeys, 0) };
+        self.step_in_regions(&request).await.map(drop)
+    }
+
     pub(crate) fn require_no_restore(&self) -> Result<()> {
         if self.is_restoring && self.record.fenced {
             return refuse(format!(

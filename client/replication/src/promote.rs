@@ -147,7 +147,7 @@ impl Site {
             side.begin_promotion(failover.is_drill).await?;
         }
         if side.record.drill && !failover.is_drill {
-            side.change(|record| record.drill = false).await?;
+            side.change(|record| (record.drill, record.peer_unfenced) = (false, true)).await?;
         }
         let attempt = || async {
             match check_fence(&side, former.clone()?.site.side().await?, failover)? {
@@ -157,6 +157,11 @@ impl Site {
             }
         };
         let fence = failover.briefly(settle(attempt)).await;
+        // An operator who has stopped replication on the primary wants two independent clusters.
+        let is_independent = former.as_ref().is_ok_and(|former| former.role() == Role::None && !former.record.forced);
+        if fence.is_ok() || is_independent {
+            side.end_fence_warning().await?;
+        }
         if side.role() == Role::Standby {
             side.finish_promotion().await?;
         }
@@ -193,7 +198,7 @@ impl Side<'_> {
             return Ok(());
         }
         let edit = |record: &mut ReplicationRecord| {
-            (record.forced, record.drill) = (true, is_drill);
+            (record.forced, record.drill, record.peer_unfenced) = (true, is_drill, !is_drill);
             record.highest_ts = Timestamp(newest(record)).later(MARGIN_MS).0;
         };
         self.enter(Role::Standby, Phase::Promoting, edit).await

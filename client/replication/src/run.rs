@@ -138,6 +138,9 @@ impl Link {
         for (one, other) in [(&first, &second), (&second, &first)] {
             if one.has_replaced(other) {
                 other.clone().fence().await?;
+                if one.record.peer_cluster_id == other.cluster_id {
+                    one.clone().end_fence_warning().await?;
+                }
                 report(Event::Fenced { site: other.to_string() });
                 return Ok(Outcome::Ended);
             }

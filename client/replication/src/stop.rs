@@ -30,7 +30,8 @@ impl Link {
 impl Site {
     /// Ends this cluster's part in replication; the other one need not be reachable. A primary releases garbage
     /// collection, no longer waits for the standby, and accepts writes even if it was fenced. A standby whose copy is
-    /// incomplete accepts writes again, and keeps what was copied, which is not a consistent state.
+    /// incomplete accepts writes again, and keeps what was copied, which is not a consistent state. A promoted cluster
+    /// no longer warns that its former primary is not fenced.
     ///
     /// # Errors
     /// [`crate::Error::Refused`] for a complete standby: see [`Site::promote`].
@@ -47,6 +48,9 @@ impl Site {
         let note = match (side.role(), side.record.mode()) {
             _ if side.record.fenced => {
                 Some("the fence is lifted: this cluster and the promoted one both accept writes")
+            }
+            (Role::None, _) if side.record.peer_unfenced => {
+                Some("the former primary is not fenced, and `nokv cluster status` no longer reports that")
             }
             (Role::None, _) => None,
             (Role::Primary, Mode::SemiSynchronous) => {
@@ -69,8 +73,8 @@ impl Site {
                      promote`"
                 ));
             }
-            (Role::None, Phase::Streaming) => {}
-            (Role::Primary, Phase::Streaming) => side.require_admin().await?,
+            (Role::None, Phase::Streaming) if !side.record.peer_unfenced => {}
+            (Role::None | Role::Primary, Phase::Streaming) => side.require_admin().await?,
             _ => side.require_ready(false).await?,
         }
         Ok(side)
@@ -79,7 +83,10 @@ impl Site {
     async fn try_stop(&self) -> Result<()> {
         let mut side = self.check_stop().await?;
         match side.state() {
-            (Role::None, _) if !side.record.fenced => side.open().await,
+            (Role::None, _) if !side.record.fenced => {
+                side.open().await?;
+                side.end_fence_warning().await
+            }
             (Role::None | Role::Primary, _) | (Role::Standby, Phase::Preparing) => side.leave().await,
             (Role::Standby, _) => {
                 side.begin_promotion(false).await?;
@@ -97,7 +104,7 @@ impl Side<'_> {
             if record.role() == Role::Standby {
                 (record.link_id, record.peer_cluster_id) = (0, 0);
             }
-            (record.fenced, record.diverged) = (false, false);
+            (record.fenced, record.diverged, record.peer_unfenced) = (false, false, false);
             record.set_mode(Mode::Asynchronous);
         };
         self.enter(Role::None, phase, edit).await?;

@@ -31,7 +31,7 @@ impl Link {
     ///
     /// # Errors
     /// [`Error::Lagging`] if the standby does not catch up; [`Error::Refused`] if it is incomplete or was promoted, or
-    /// if the switchover is aborted meanwhile.
+    /// if the switchover is aborted meanwhile; [`Error::Cluster`] with the code `disk_full` if it would reject writes.
     pub async fn switchover(&self, to: &Site) -> Result<Timestamp> {
         let (to, has_begun) = (to.side().await?.cluster_id, AtomicBool::new(false));
         owning(&self.jobs(Kind::Switchover, "switchover command"), settle(|| self.try_switchover(to, &has_begun))).await
@@ -80,6 +80,7 @@ impl Link {
                 }
                 if phase != Phase::Draining {
                     old.require_no_restore()?;
+                    new.require_room().await?;
                     metadata::check(&new, &old).await?;
                     // Writes go on until the standby has shown that it keeps up.
                     new.catch_up(old.site.timestamp().await?.0).await?;

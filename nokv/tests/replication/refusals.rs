@@ -46,3 +46,17 @@ async fn mistakes_are_refused_and_change_nothing() {
     refuses(&north.with(&west, "start --overwrite"), "is not its former primary");
     assert_eq!(west.keys().await, ["theirs"]);
 }
+
+#[test]
+fn a_switchover_to_a_standby_whose_disk_is_full_is_rejected() {
+    // No disk has that much free. The primary is empty, so the standby catches up all the same.
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&["--disk-reserve-mib", "4000000000"]));
+    west.node.logs("disk is nearly full");
+    let replicator = spawn(&east.with(&west, "start"));
+    replicator.prints("streaming:");
+    for command in ["switchover --dry-run", "switchover"] {
+        refuses(&east.with(&west, command), "are nearly full");
+    }
+    assert_eq!([&east.status()["role"], &west.status()["role"]], ["primary", "standby"]);
+    does(&east.command("put k v"));
+}

@@ -31,3 +31,48 @@ fn a_standby_without_timestamps_is_no_master_and_the_job_shows_the_replicators_e
     east.node.signal("CONT");
     west.node.until_job("replication", |job| job["error"].is_null());
 }
+
+#[test]
+fn a_promoted_cluster_warns_until_its_former_primary_is_fenced_has_rejoined_or_is_given_up() {
+    let [east, west, other] = [(); 3].map(|()| Cluster::start(&[]));
+    let warns = |cluster: &Cluster| cluster.node.json(&["cluster", "status"]).to_string().contains("is not fenced");
+    // The command does not find the primary at that address.
+    let promote_unaware = |standby: &Cluster| {
+        does(&standby.with(&other, "promote --accept-loss"));
+        assert!(warns(standby));
+    };
+    let rejoin = |promoted: &Cluster| {
+        does(&east.with(&west, "rejoin --accept-loss --no-save"));
+        assert!(!warns(promoted));
+        spawn(&east.with(&west, "run")).prints("streaming:");
+    };
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    promote_unaware(&west);
+    assert!(does(&east.with(&west, "run")).contains("fenced:") && !warns(&west));
+    rejoin(&west);
+
+    promote_unaware(&east);
+    rejoin(&east);
+
+    promote_unaware(&west);
+    does(&west.command("replication promote --accept-loss"));
+    assert!(!warns(&west));
+    rejoin(&west);
+
+    promote_unaware(&east);
+    assert!(does(&east.command("replication stop --dry-run")).contains("is not fenced") && warns(&east));
+    does(&east.command("replication stop"));
+    assert!(!warns(&east));
+    assert!(does(&east.with(&west, "run")).contains("fenced:"), "a primary that returns is fenced all the same");
+}
+
+#[test]
+fn a_drill_and_a_promotion_after_replication_was_stopped_leave_no_warning() {
+    let [east, west] = [(); 2].map(|()| Cluster::start(&["--disk-reserve-mib", "0"]));
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    does(&west.command("replication promote --drill"));
+    west.node.until_healthy(&[]);
+    does(&east.command("replication stop"));
+    does(&west.command("replication promote --accept-loss"));
+    west.node.until_healthy(&[]);
+}

@@ -186,6 +186,19 @@ fn nodes_outside_the_list_join_by_name_leave_by_address_and_prevent_a_second_clu
     assert_eq!(site.init(0, "")["cluster_id"], cluster);
 }
 
+#[test]
+fn a_repeat_succeeds_on_a_cluster_that_was_shrunk_to_two_nodes() {
+    let site = Site::new(3, "");
+    let [_first, _second, third] = [0, 1, 2].map(|at| site.begin(at));
+    let cluster = site.init(0, "")["cluster_id"].clone();
+    site.says(0, "cluster set replicas 2", 0, "");
+    site.until_says(0, &format!("store remove {} --wait", site.addresses[2]), "has been removed");
+    drop(third);
+    site.until_says(0, "cluster init --timeout 10", "needs three nodes");
+    let repeat = site.init(1, "");
+    assert!(repeat["cluster_id"] == cluster && repeat["created"] == false && repeat["stores"] == 2, "{repeat}");
+}
+
 /// A site with certificates for `ann` and `bob`, and a command line as one of them.
 fn secured(listed: usize) -> (Site, impl Fn(&str, &str) -> String) {
     let certificates = Certificates::new();

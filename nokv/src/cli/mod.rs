@@ -22,6 +22,7 @@
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
 //! | `open_files.rs` | a server's open file limit, and the part of it that connections get |
 //! | `signals.rs`, `runtime.rs` | SIGINT and SIGTERM; the runtime |
+//! | `shutdown.rs` | the signals of a node, and the deadline of its shutdown |
 
 mod args;
 mod auth;
@@ -49,6 +50,7 @@ mod replication;
 mod restore_command;
 mod runtime;
 mod serve_command;
+mod shutdown;
 mod signals;
 mod stats;
 mod table;

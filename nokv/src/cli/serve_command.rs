@@ -8,7 +8,7 @@ use nokv_engine::RocksEngine;
 use super::exit::{Answer, Failure};
 use super::open_files::{limit_connections, raise_limit};
 use super::runtime::runtime;
-use super::signals::until_stopped;
+use super::shutdown::watch_signals;
 use crate::node::{self, NodeError, ServeArgs};
 
 /// Of the engine's tables, those that stay open with the smallest block cache: 32 GiB of data.
@@ -17,6 +17,8 @@ const TABLES_OPEN_MIN: u16 = 2_048;
 const CACHE_BYTES_PER_TABLE: usize = 32 << 10;
 
 pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
+    let (deadline, stop) =
+        watch_signals().map_err(|error| Failure::error(format!("failed to watch for signals: {error}")))?;
     let mut options = args.options()?;
     let backup = args.backup.options().map_err(|error| NodeError::Flags(error.to_string()))?;
     let files = raise_limit();
@@ -36,10 +38,14 @@ pub(super) fn run(args: &ServeArgs) -> Result<Answer, Failure> {
         slog::info!(logger, "starting the node"; "rpc_threads" => args.rpc_threads(),
                     "raft_loops" => options.raft.raft_loops, "entries_in_flight" => options.raft.entries_under_way_max,
                     "background_jobs" => options.rocks.background_jobs, "open_tables" => options.rocks.open_files_max);
-        let stop = until_stopped(&logger)?;
+        let stop = stop.wait(logger.clone());
         log_guard.reopen_on_hangup(&logger).map_err(Failure::error)?;
         node::serve_with(options, backup, args.extra_options(), logger, stop).await.map_err(Failure::from)
     });
+    if let Err(failure) = &served {
+        // The node ends without a signal. Its threads, its log and the error message may still wait for the disk.
+        deadline.start(&failure.text);
+    }
     drop(runtime);
     drop(log_guard);
     served.map(|()| Answer::ok(String::new()))

@@ -54,4 +54,4 @@ pub fn stop_signal() -> io::Result<impl Future<Output = &'static str> + Send + '
 }
 
 /// As a shell reports a process that SIGINT ended.
-const SECOND_SIGNAL_EXIT_CODE: i32 = 130;
+pub(super) const SECOND_SIGNAL_EXIT_CODE: i32 = 130;

@@ -101,6 +101,7 @@ mod tasks;
 pub(crate) use self::args::DEFAULT_LISTEN;
 pub use self::args::ServeArgs;
 pub use self::error::NodeError;
+pub(crate) use self::failure::end_with_error;
 pub use self::failure::{OnFatal, end_process, exit_at_once};
 pub use self::layout::PeerFlag;
 pub use self::memory::release_free_memory_with;

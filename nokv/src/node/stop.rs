@@ -1,5 +1,6 @@
 //! Bringing a node down, so that its clients notice as little as possible: health checks are notified, leaderships go
-//! to other stores, requests under way end, then the loops, then the disk comes to rest. Every step has its time.
+//! to other stores, requests under way end, then the loops, then the disk comes to rest.
+//! The flush has no timeout of its own: `cli/shutdown.rs` sets one deadline for the whole shutdown.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -16,5 +16,6 @@ mod readiness;
 mod readiness_model;
 mod recovery;
 mod settings;
+mod shutdown;
 mod unanswered;
 mod upgrade;

@@ -84,6 +84,10 @@ fn text(view: &ViewResponse) -> String {
         view.safe_point,
         date_of(view.safe_point),
     );
+    let reached = view.reached_safe_point;
+    if (1..view.safe_point).contains(&reached) {
+        text.push_str(&format!("reached every region: {reached} ({})\n", date_of(reached)));
+    }
     let snapshots = view.snapshots.iter().map(|it| (it.timestamp, format!("snapshot {}", it.name)));
     let holders = view.holders.iter().map(|it| (it.safe_point, it.name.clone()));
     if let Some((timestamp, name)) = snapshots.chain(holders).min() {
@@ -147,6 +151,7 @@ pub(crate) fn status_json(view: &ViewResponse) -> Value {
         "ended": view.counts.iter().map(|it| json!({ "kind": it.kind, "outcome": it.outcome, "count": it.count }))
             .collect::<Vec<_>>(),
         "safe_point": view.safe_point,
+        "reached_safe_point": (view.reached_safe_point != 0).then_some(view.reached_safe_point),
         "holders": view.holders.iter().map(|it| json!({
             "name": it.name, "safe_point": it.safe_point, "ttl_s": it.ttl_s })).collect::<Vec<_>>(),
         "snapshots": view.snapshots.iter().map(|it| json!({ "name": it.name, "timestamp": it.timestamp }))

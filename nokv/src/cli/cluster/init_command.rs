@@ -7,12 +7,13 @@ use clap::Args;
 use nokv_client::PlacementLink;
 use nokv_placement::members::MEMBERS_MIN;
 use nokv_proto::errors::{self, ErrorCode};
-use nokv_proto::metapb::StoreState;
+use nokv_proto::metapb::{Store, StoreState};
 use nokv_proto::nokvpb::formation_client::FormationClient;
 use nokv_proto::nokvpb::placement_client::PlacementClient;
 use nokv_proto::nokvpb::{GetAccessRequest, InitRequest, NodeDescription, WhoAmIRequest};
 use nokv_proto::pdpb::{GetAllStoresRequest, GetClusterConfigRequest};
 use nokv_server::doctor::words::{counted, printable};
+use nokv_server::placement::HOSTS_LABEL;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::{Code, Status};
@@ -239,6 +240,7 @@ async fn check_replicas(link: &PlacementLink, member: &NodeDescription) -> Resul
     if stores.len() < member.join.len() {
         return Err(joining(member.cluster_id));
     }
+    let awaits_voters = member.join.len() >= MEMBERS_MIN && !was_shrunk(&stores);
     stores.retain(|store| store.state() != StoreState::Tombstone);
     let config = link.ask(|leader| async move {
         leader.client().get_cluster_config(GetClusterConfigRequest { header: Some(leader.header()) }).await
@@ -248,11 +250,18 @@ async fn check_replicas(link: &PlacementLink, member: &NodeDescription) -> Resul
     let nodes = answers.values().flatten().filter(|node| node.cluster_id == member.cluster_id);
     let placement = nodes.clone().filter_map(|node| node.placement_voters).min();
     let regions = nodes.filter_map(|node| node.region_voters).min();
-    let (enough, listed) = (MEMBERS_MIN as u64, member.join.len() as u64);
-    if listed >= enough && (placement < Some(enough) || regions < Some(replicas.min(enough))) {
+    let enough = MEMBERS_MIN as u64;
+    if awaits_voters && (placement < Some(enough) || regions < Some(replicas.min(enough))) {
         return Err(Unfinished::Waits("replicas are being created; see `nokv cluster status`".to_owned()));
     }
     Ok((stores.len() as u64, [placement, regions].into_iter().flatten().all(|voters| voters >= enough)))
+}
+
+/// Whether removals have left too few stores for placement's voters. The join list still names the removed ones.
+fn was_shrunk(stores: &[Store]) -> bool {
+    let up = stores.iter().filter(|store| store.state() == StoreState::Up);
+    let hosts = up.filter(|store| store.labels.iter().any(|label| label.key == HOSTS_LABEL));
+    hosts.count() < MEMBERS_MIN && stores.iter().any(|store| store.state() != StoreState::Up)
 }
 
 /// An operator may disable access control. A cluster that never had it must not pass for protected.

@@ -25,7 +25,7 @@ ALL=(advisories seeds serializable gateways mutations recoveries damage wire red
 ALL+=(lost-zone)
 ALL+=(redis-differential restores embedded-isolation large-flush coprocessor hot-keys sites jobs operator)
 ALL+=(feed-start safe-point)
-ALL+=(rescans)
+ALL+=(rescans moves)
 for script in scripts/scenarios/*.sh; do
   ALL+=("$(basename "$script" .sh)")
 done
@@ -110,6 +110,7 @@ run() {
     gateways) simulate 0 2000 --scenarios gateways ;;
     coprocessor) simulate 0 2000 --scenarios coprocessor ;;
     hot-keys) simulate 0 4000 --scenarios hot_keys --seconds 6 ;;
+    moves) simulate 0 2000 --scenarios moves --seconds 1 ;;
     jobs) simulate 0 5000 --scenarios jobs --seconds 8 ;;
     sites) simulate 0 5000 --scenarios sites --seconds 3 ;;
     operator) simulate 0 5000 --scenario operator ;;

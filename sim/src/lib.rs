@@ -55,6 +55,7 @@ pub mod hot_keys;
 pub mod invariants;
 pub mod isolation;
 pub mod jobs;
+pub mod moves;
 pub mod mutations;
 pub mod operator;
 pub mod placement_world;

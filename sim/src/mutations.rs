@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 163] = [
+pub const MUTATIONS: [Mutation; 166] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -126,6 +126,9 @@ pub const MUTATIONS: [Mutation; 163] = [
     mutation(failpoint::RAISE_BOUND_BEFORE_DURABLE, "server: placement", 400),
     mutation(failpoint::GRANT_TIMESTAMPS_UNASKED, "server: placement", 400),
     mutation(failpoint::OVERLOOK_MEMBERS_LABELS, "placement: members", 50),
+    mutation(failpoint::MOVE_THROUGH_EXTRA_VOTER, "moves*", 40),
+    mutation(failpoint::PROMOTE_EMPTY_LEARNER, "moves*", 40),
+    mutation(failpoint::FORGET_EARLY_TRANSFER, "moves*", 40),
     mutation(failpoint::KEEP_THREE_MEMBERS, "placement: members", 50),
     mutation(failpoint::KEEP_SETTINGS_IN_MEMORY, "placement: settings", 50),
     mutation(failpoint::KEEP_EVENTS_IN_MEMORY, "placement: settings", 50),

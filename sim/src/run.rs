@@ -303,6 +303,7 @@ async fn phases(world: &Arc<World>, options: &RunOptions, random: &mut Random) -
     }
     within(LEADERS_WITHIN, "every region has a leader again", || leaders(world)).await?;
     zones::lose_each(world).await?;
+    crate::moves::run(world, &options.scenario).await?;
     Administrators::end(administrators, world).await?;
     workloads.stopping.store(true, Ordering::Relaxed);
     if let Some(users) = users {

@@ -344,6 +344,7 @@ impl Scenario {
             .chain(crate::hot_keys::HOT_KEYS)
             .chain(crate::broken_link::BROKEN_LINK)
             .chain(crate::zones::scenarios())
+            .chain(crate::moves::scenarios())
             .chain(crate::settings::scenarios())
             .chain(crate::replica_checks::scenarios())
             .chain(crate::jobs::JOBS)

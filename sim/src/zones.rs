@@ -23,7 +23,7 @@ use crate::workloads::LETTERS;
 use crate::world::{ClientLink, Loss, NodesDirectory, OracleLink, PlacementWay, World};
 
 /// Virtual time within which writes succeed again after a loss.
-const WRITES_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const WRITES_WITHIN: Duration = Duration::from_secs(5);
 /// Virtual time within which placement reports no problem while all nodes run.
 const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
 /// Number of the client that writes and asks; no workload has it.
@@ -111,9 +111,7 @@ pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
         return Ok(());
     };
     let mut random = Random::new(world.options.seed, "zones");
-    let options = Options { request_timeout: Duration::from_millis(500), seed: random.number(), ..Options::default() };
-    let (link, oracle) = (ClientLink::new(world, CLIENT), OracleLink::new(world, CLIENT));
-    let mut writer = Writer { client: Client::new(link, oracle, NodesDirectory::new(world), options), attempts: 0 };
+    let mut writer = Writer::new(world, &mut random);
     let first = placement.options.hosts.as_ref().map(|hosts| hosts.settings.clone()).unwrap_or_default();
     set_replicas(&way, Settings { replicas: layout.replicas, ..first }).await?;
     let mut losses = Vec::from_iter(layout.losses());
@@ -125,7 +123,7 @@ pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
             world.kill(*store, Loss::Everything, None);
             placement.kill(*store, Loss::Everything, None);
         }
-        if timeout(WRITES_WITHIN, writer.write_everywhere()).await.is_err() {
+        if timeout(WRITES_WITHIN, writer.write_to(&LETTERS)).await.is_err() {
             let ids: Vec<u64> = lost.iter().map(|store| store.0).collect();
             return Err(format!("writes go on without stores {ids:?}: not within {WRITES_WITHIN:?}"));
         }
@@ -140,7 +138,7 @@ pub async fn lose_each(world: &Arc<World>) -> Result<(), String> {
     random.shuffle(&mut stores);
     let stopped = timeout(HEALTHY_WITHIN, stop_all_allowed(world, &cluster, &stores)).await;
     let stopped = stopped.map_err(|_| "can-stop allows one stop, and leaves placement a majority: no answer")??;
-    if timeout(WRITES_WITHIN, writer.write_everywhere()).await.is_err() {
+    if timeout(WRITES_WITHIN, writer.write_to(&LETTERS)).await.is_err() {
         return Err(format!("can-stop leaves every majority: writes fail without stores {stopped:?}"));
     }
     placement.start_all();
@@ -211,40 +209,47 @@ async fn until_healthy(link: &PlacementLink) -> Result<(), String> {
 }
 
 /// A client that writes new keys at each attempt, so that no attempt waits for the locks of another.
-struct Writer {
+pub(crate) struct Writer {
     client: Client,
     attempts: u64,
 }
 
 impl Writer {
-    fn keys(attempt: u64) -> [String; 4] {
-        LETTERS.map(|letter| format!("{letter}~zones/{attempt}"))
+    pub(crate) fn new(world: &Arc<World>, random: &mut Random) -> Self {
+        let (request_timeout, seed) = (Duration::from_millis(500), random.number());
+        let (link, oracle) = (ClientLink::new(world, CLIENT), OracleLink::new(world, CLIENT));
+        let options = Options { request_timeout, seed, ..Options::default() };
+        Writer { client: Client::new(link, oracle, NodesDirectory::new(world), options), attempts: 0 }
     }
 
-    /// Resolves when a transaction over all regions has committed.
-    async fn write_everywhere(&mut self) {
+    fn keys(letters: &[&str], attempt: u64) -> Vec<String> {
+        letters.iter().map(|letter| format!("{letter}~zones/{attempt}")).collect()
+    }
+
+    /// Resolves when a transaction over the regions of these [`LETTERS`] has committed.
+    pub(crate) async fn write_to(&mut self, letters: &[&str]) {
         loop {
             self.attempts += 1;
-            if self.write(self.attempts).await.is_ok() {
+            if self.write(Self::keys(letters, self.attempts)).await.is_ok() {
                 return;
             }
             sleep(Duration::from_millis(50)).await;
         }
     }
 
-    async fn write(&self, attempt: u64) -> Result<(), nokv_client::Error> {
+    async fn write(&self, keys: Vec<String>) -> Result<(), nokv_client::Error> {
         let mut transaction = self.client.begin().await?;
-        for key in Self::keys(attempt) {
+        for key in keys {
             transaction.put(key.as_bytes(), "1".to_owned())?;
         }
         transaction.commit().await.map(drop)
     }
 
     /// Reads every key that was written, which resolves the locks of attempts that failed.
-    async fn resolve_locks(&self) -> Result<(), String> {
+    pub(crate) async fn resolve_locks(&self) -> Result<(), String> {
         self.client.drain().await;
         let read = async |key: &str| self.client.begin().await?.get(key.as_bytes()).await;
-        for key in (1..=self.attempts).flat_map(Self::keys) {
+        for key in (1..=self.attempts).flat_map(|attempt| Self::keys(&LETTERS, attempt)) {
             let reading = async {
                 while read(&key).await.is_err() {
                     sleep(Duration::from_millis(50)).await;

@@ -7,7 +7,7 @@
 //! | `regressions.rs`, `mutations.rs` | bugs that were found; bugs that are planted |
 //! | `coprocessor.rs`, `gateways.rs`, `hot_keys.rs`, `isolation.rs` | kinds of request |
 //! | `backups.rs`, `feeds.rs`, `restores.rs`, `recoveries.rs` | copies of the data, and getting it back |
-//! | `jobs.rs`, `operator.rs`, `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
+//! | `jobs.rs`, `moves.rs`, `operator.rs`, `replica_checks.rs`, `settings.rs`, `zones.rs` | operating a cluster |
 //! | `parts.rs`, `seeds.rs` | split a long test, and choose its seeds |
 //! | `redis_growth/` | an executable of its own, because its allocator counts |
 
@@ -18,6 +18,7 @@ mod gateways;
 mod hot_keys;
 mod isolation;
 mod jobs;
+mod moves;
 mod mutations;
 mod operator;
 mod parts;

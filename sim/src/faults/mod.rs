@@ -42,6 +42,7 @@ use crate::workloads::{Actor, Workloads};
 use crate::world::{DiskSpeed, Weather, World};
 
 pub use partitions::Shape;
+pub(crate) use wipes::can_spare;
 
 /// Faults of a run.
 #[derive(Debug)]
@@ -100,7 +101,7 @@ impl Faults {
                 if scenario.splits && (scenario.has_sites() || scenario.has_jobs()) {
                     tasks.spawn(splits::request(world.clone(), true, random.fork()));
                 }
-                if scenario.spares > 0 {
+                if scenario.spares > 0 && !scenario.has_moves() {
                     tasks.spawn(wipes::strike(world.clone(), random.fork()));
                 }
             }

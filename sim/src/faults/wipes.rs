@@ -48,7 +48,7 @@ pub(super) async fn strike(world: Arc<World>, mut random: Random) {
 
 /// True if all regions go on without `store`: none has lost a member before, none is short of voters or about to change
 /// its members, by the report of a leader that has applied its whole log.
-fn can_spare(world: &World, store: StoreId) -> bool {
+pub(crate) fn can_spare(world: &World, store: StoreId) -> bool {
     world.atlas.current().iter().all(|region| {
         let voters = region.peers.iter().filter(|peer| peer.role() == PeerRole::Voter).count();
         let is_plain = region.peers.iter().all(|peer| matches!(peer.role(), PeerRole::Voter | PeerRole::Learner));

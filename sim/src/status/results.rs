@@ -53,13 +53,17 @@ impl Results {
 
     /// The results that do not hold now, each with the reason.
     pub(super) async fn failing(&self) -> BTreeMap<String, String> {
-        let now_ms = ask(&self.world, |it| async move { it.list_jobs().await }).await.map(|it| it.now_ms);
-        let Some((state, now_ms)) = records(&self.world).zip(now_ms) else {
+        let asked = ask(&self.world, |it| async move {
+            let jobs = it.list_jobs().await;
+            jobs.map(|jobs| (jobs.now_ms, it.cluster_figures().and_then(|figures| figures.safe_point_age)))
+        });
+        let asked = asked.await;
+        let Some((state, (now_ms, shown_age))) = records(&self.world).zip(asked) else {
             return [("placement serves".to_owned(), "no response".to_owned())].into();
         };
         let role = state.replication().role();
         let mut results = vec![
-            ("garbage is removed".to_owned(), self.collects(&state, now_ms)),
+            ("garbage is removed".to_owned(), self.collects(&state, now_ms, shown_age)),
             ("a recent moment can be restored".to_owned(), self.restores(&state, now_ms).await),
             ("the standby can be promoted".to_owned(), self.has_standby(role, now_ms).await),
         ];
@@ -118,14 +122,18 @@ impl Results {
         Err(format!("the complete backups are {reasons:?}"))
     }
 
-    fn collects(&self, state: &State, now_ms: u64) -> Result<(), String> {
+    /// `shown_age` is the metric behind the alert `NokvSafePointStuck`.
+    fn collects(&self, state: &State, now_ms: u64, shown_age: Option<Duration>) -> Result<(), String> {
         let life_ms = state.settings().gc_life_ms;
         let nodes = self.world.nodes().into_iter().filter(|node| life_ms > 0 && !node.delegates().is_empty());
         let lowest = nodes.map(|node| node.handle.safe_point()).min();
         let Some(lowest) = lowest else { return Ok(()) };
         let holds = state.holders().values().filter(|hold| hold.until_ms > now_ms);
         let held_ms = holds.map(|hold| now_ms.saturating_sub(Timestamp(hold.safe_point).physical_ms())).max();
-        check_age(lowest, now_ms, life_ms + held_ms.unwrap_or(0).min(HELD_MS_MAX) + GARBAGE_MS_MAX)
+        let age_ms_max = life_ms + held_ms.unwrap_or(0).min(HELD_MS_MAX) + GARBAGE_MS_MAX;
+        check_age(lowest, now_ms, age_ms_max)?;
+        let is_right = shown_age.is_some_and(|age| age <= Duration::from_millis(age_ms_max));
+        if is_right { Ok(()) } else { Err(format!("the stores have {lowest}, but its age is shown as {shown_age:?}")) }
     }
 }
 

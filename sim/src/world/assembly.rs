@@ -147,7 +147,7 @@ fn limit_logs(world: &World, handle: &Raftstore<MemoryEngine>) {
 }
 
 /// A store, as others should know it.
-fn described(world: &World, store: StoreId) -> Store {
+pub(crate) fn described(world: &World, store: StoreId) -> Store {
     let label = |key: &str, value: String| StoreLabel { key: key.to_owned(), value };
     let labels = |zone: char| vec![label(ZONE_LABEL, zone.to_string()), label(HOSTS_LABEL, "yes".to_owned())];
     let labels = world.layout().and_then(|layout| layout.zone(store)).map(labels).unwrap_or_default();

@@ -100,6 +100,11 @@ impl Atlas {
         state.regions.get(&id).filter(|known| known.merged.is_none()).map(|known| known.region.clone())
     }
 
+    /// The last entry of a region that any replica has applied.
+    pub fn applied_index(&self, id: RegionId) -> u64 {
+        self.state.lock().regions.get(&id).map_or(0, |known| known.applied)
+    }
+
     /// The region that a region was merged into, if it was.
     pub fn merged_into(&self, id: RegionId) -> Option<RegionId> {
         self.state.lock().regions.get(&id)?.merged

@@ -47,6 +47,7 @@ use crate::trace::{Sink, Trace};
 use crate::zones::Layout;
 
 pub use assembly::Tuning;
+pub(crate) use assembly::described;
 pub use atlas::{Atlas, Merge, have_same_members, is_quorum, merge_of};
 pub use clock::SimClock;
 pub use directory::NodesDirectory;

@@ -82,11 +82,25 @@ impl World {
     /// A store's machine is gone for good, and its disk with it. The first spare one takes its place, as another store,
     /// which nobody knows yet.
     pub fn lose(self: &Arc<Self>, store: StoreId) {
+        self.retire(store);
+        self.add_store();
+    }
+
+    /// A store's machine is gone for good, without a successor.
+    pub(crate) fn retire(self: &Arc<Self>, store: StoreId) {
         self.kill(store, Loss::Everything, None);
-        let Some(slot) = self.slot(store) else { return };
-        slot.set_standing(Standing::Lost);
+        self.slot(store).into_iter().for_each(|slot| slot.set_standing(Standing::Lost));
         self.note(format_args!("store {store} is lost"));
-        if let Some(spare) = self.slots.iter().find(|slot| slot.standing() == Standing::Spare) {
+    }
+
+    /// The store that [`World::add_store`] starts next.
+    pub(crate) fn next_spare(&self) -> Option<&Slot> {
+        self.slots.iter().find(|slot| slot.standing() == Standing::Spare)
+    }
+
+    /// Starts the first spare machine, if one is left.
+    pub(crate) fn add_store(self: &Arc<Self>) {
+        if let Some(spare) = self.next_spare() {
             spare.set_standing(Standing::Used);
             self.start(spare.store);
         }

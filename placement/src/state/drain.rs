@@ -14,7 +14,10 @@ impl State {
     pub(super) fn remove_store(&mut self, id: StoreId, batch: &mut WriteBatch) -> Result<Reply, Refusal> {
         if self.living(id)?.state() == StoreState::Up {
             let remaining = self.stores_up().count() - 1;
-            let replicas = if self.regions.on_store(id).peers() == 0 { 0 } else { self.wanted_replicas() };
+            // An empty store may be about to receive the replicas of a store that is being removed.
+            let is_unused = self.regions.on_store(id).peers() == 0
+                && self.stores().all(|store| store.state() != StoreState::Offline);
+            let replicas = if is_unused { 0 } else { self.wanted_replicas() };
             if remaining < replicas || remaining == 0 {
                 return Err(Refusal::TooFewStores { store: id, remaining, replicas });
             }

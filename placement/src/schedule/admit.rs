@@ -36,6 +36,9 @@ impl Scheduler {
         if is_taken(plan.region) || plan.partner.is_some_and(is_taken) || !has_room(look, &plan) {
             return None;
         }
+        if moves_out_of_turn(look, &plan, info) {
+            return None;
+        }
         let mut new_peers = BTreeMap::new();
         for step in &plan.steps {
             if let Step::AddLearner(store) = step {
@@ -110,6 +113,15 @@ fn has_room(look: &Look<'_>, plan: &Plan) -> bool {
         Step::Transfer(store) => look.influence.of(*store).transfers < look.state.settings().transfers_per_store,
         _ => true,
     })
+}
+
+/// True if the plan moves a voter that works while another voter's store is not up. The region could not survive the
+/// failure of the new store, so the other voter moves first.
+fn moves_out_of_turn(look: &Look<'_>, plan: &Plan, info: &RegionInfo) -> bool {
+    let has_step = |wanted: &dyn Fn(&Step) -> bool| plan.steps.iter().any(wanted);
+    has_step(&|step| matches!(step, Step::AddLearner(_)))
+        && has_step(&|step| matches!(step, Step::Remove(store) if look.is_up(*store)))
+        && info.voters().any(|peer| !look.is_up(StoreId(peer.store_id)))
 }
 
 fn timeout_ms(plan: &Plan, info: &RegionInfo) -> u64 {

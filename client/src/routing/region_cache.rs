@@ -22,7 +22,7 @@ pub(crate) struct CachedRegion {
     leader: Option<usize>,
     /// The peer to try next while no leader is known.
     next: usize,
-    /// The number of consecutive attempts in which a peer did not respond or did not have the region.
+    /// The number of attempts since the last success in which a peer neither served the request nor named a leader.
     consecutive_failures: usize,
 }
 
@@ -172,8 +172,6 @@ impl RegionCache {
         if known.leader == requested {
             known.leader = None;
         }
-        known.consecutive_failures =
-            if matches!(failure, PeerFailure::NotLeader(_)) { 0 } else { known.consecutive_failures + 1 };
         if let PeerFailure::NotLeader(Some(leader)) = failure {
             known.leader = position(&known.region, &leader).or_else(|| {
                 // The leader is not in the cached peer list, so the list is stale. The leader will return the current
@@ -182,8 +180,12 @@ impl RegionCache {
                 region.peers.push(leader);
                 region.peers.len().checked_sub(1)
             });
-        } else if known.consecutive_failures >= peers {
-            // All peers have failed. The region may have moved to other stores, so reload it from the directory.
+            return;
+        }
+        known.consecutive_failures += 1;
+        if known.consecutive_failures >= peers {
+            // The region may have moved to other stores, so reload it from the directory. A removed peer does not know
+            // this, and goes on responding that it is not the leader.
             self.forget(region);
         }
     }
@@ -343,16 +345,28 @@ mod tests {
         assert_eq!(tried, [1, 2, 3]);
         assert!(cache.find(b"k").is_none(), "where it is now, none of them can say");
         insert(&mut cache, one.clone());
-        for store in [1, 2, 3, 1, 2] {
+        for store in [1, 2] {
             assert_eq!(first(&cache, b"k"), store);
             cache.failed(&one, &peer(1, store), PeerFailure::NotLeader(None));
         }
-        assert!(cache.find(b"k").is_some(), "who says that another leads knows the region");
         cache.failed(&one, &peer(1, 1), PeerFailure::NotLeader(Some(peer(1, 3))));
         assert_eq!(first(&cache, b"k"), 3);
         cache.succeeded(&one, &peer(1, 3));
         cache.failed(&one, &peer(1, 1), PeerFailure::NotLeader(None));
         assert_eq!(first(&cache, b"k"), 3, "what a follower does not know says nothing about the leader");
+    }
+
+    #[test]
+    fn a_removed_peer_does_not_keep_a_stale_region_in_the_cache() {
+        for hint in [None, Some(peer(1, 1))] {
+            let (mut cache, one) = (RegionCache::default(), region(1, "", "", 1));
+            insert(&mut cache, one.clone());
+            for _ in 0..3 {
+                cache.failed(&one, &peer(1, 1), PeerFailure::Unreachable);
+                cache.failed(&one, &peer(1, 3), PeerFailure::NotLeader(hint));
+            }
+            assert!(cache.find(b"k").is_none(), "{hint:?}");
+        }
     }
 
     #[test]

@@ -129,9 +129,14 @@ impl Operator {
                 begins(&world, format_args!("store {store} is removed: {reply:?}"));
             }
             _ => {
-                let is_spare = || can_spare(&world, store).then_some(()).ok_or(format!("store {store} is needed"));
-                within(REPAIRED_WITHIN, "the previous repair ends", is_spare).await?;
-                return self.replace(store).await;
+                let damaged = || world.atlas.current().into_iter().find(|it| !world.lost_peers(it).is_empty());
+                let is_repaired = || damaged().map_or(Ok(()), |region| Err(format!("{region:?} has a lost peer")));
+                within(REPAIRED_WITHIN, "the previous repair ends", is_repaired).await?;
+                // A leader whose transfer has failed has no lease, and so cannot show that the store is spare.
+                let is_spare = || can_spare(&world, store).then_some(()).ok_or(String::new());
+                if within(STEP_WITHIN, "the store is spare", is_spare).await.is_ok() {
+                    return self.replace(store).await;
+                }
             }
         }
         Ok(None)
@@ -143,12 +148,17 @@ impl Operator {
         let Some(new) = world.next_spare().map(|slot| slot.store) else { return Ok(None) };
         begins(world, format_args!("store {store} is replaced by store {new}"));
         world.retire(store);
-        let is_known = |it: &StoreId| records(world).is_some_and(|state| state.stores_up().any(|up| up.id() == *it));
-        let replaced = Vec::from_iter(Some(store).filter(is_known));
-        let command = Command::ReplaceStores { replaced, store: described(world, new), directory: 0 };
-        let reply = ask(world, move |it| async move { Ok::<_, ()>(it.decide(command).await) }).await;
-        if !matches!(reply, Some(Ok(_))) {
-            return Err(format!("a store can always be replaced: {reply:?}"));
+        // Placement may have lost its leader.
+        let (began, mut reply) = (Instant::now(), None);
+        while !matches!(reply, Some(Ok(_))) {
+            if began.elapsed() > WRITES_WITHIN {
+                return Err(format!("a store can always be replaced: {reply:?}"));
+            }
+            sleep(POLL).await;
+            let Some(state) = records(world) else { continue };
+            let replaced = Vec::from_iter(state.stores_up().map(StoreRecord::id).filter(|up| *up == store));
+            let command = Command::ReplaceStores { replaced, store: described(world, new), directory: 0 };
+            reply = ask(world, move |it| async move { Ok::<_, ()>(it.decide(command).await) }).await;
         }
         world.add_store();
         Ok(Some(new))

@@ -1,13 +1,15 @@
 //! `--dry-run`, `--yes` and the question of the commands that discard data.
 //!
-//! A command runs all its checks, calls [`ConsentArgs::confirm`], and only then changes anything. Without a terminal
-//! nothing is asked, so that scripts need no flag if they name their cluster.
+//! A command runs all its checks, calls [`ConsentArgs::confirm`], and only then changes anything. Only a command that
+//! was typed on a terminal asks, so that scripts need no flag if they name their cluster.
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use nix::unistd::{Pid, tcgetpgrp};
 use serde_json::{Map, Value, json};
 
 use super::exit::{Answer, Exit, Failure, note};
@@ -23,6 +25,18 @@ const UNASKED: [&str; 7] = [
     "token revoke",
     "auth disable",
 ];
+
+/// Whether the command names no cluster. Such a command asks on a terminal even in a script.
+static USES_DEFAULT_ADDRESS: AtomicBool = AtomicBool::new(false);
+
+/// Whether the user can be asked. A shell makes a typed command the leader of the terminal's foreground process group.
+/// A command in a script has the same terminal, but is not that leader.
+fn is_interactive() -> bool {
+    let is_typed = || tcgetpgrp(io::stdin()) == Ok(Pid::this());
+    io::stdin().is_terminal()
+        && io::stderr().is_terminal()
+        && (USES_DEFAULT_ADDRESS.load(Ordering::Relaxed) || is_typed())
+}
 
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct ConsentArgs {
@@ -84,7 +98,7 @@ impl Preview {
 impl ConsentArgs {
     /// Whether a preview would be shown. If not, the command need not count anything.
     pub(super) fn shows_preview(self) -> bool {
-        self.dry_run || (!self.yes && io::stdin().is_terminal() && io::stderr().is_terminal())
+        self.dry_run || (!self.yes && is_interactive())
     }
 
     /// Returns the answer of a dry run, or `None` if the command is to go on.
@@ -127,11 +141,12 @@ pub(super) fn check_address(mut matches: &ArgMatches) -> Result<(), Failure> {
     {
         return Ok(());
     }
+    USES_DEFAULT_ADDRESS.store(true, Ordering::Relaxed);
     let (name, asks) = (path.join(" "), source("yes").is_some());
     let is_harmless = (name == "delete" && is_given("key"))
         || (name == "restore" && is_given("status"))
         || (name == "replication verify" && !is_given("repair"));
-    let is_confirmed = is_given("yes") || is_given("dry_run") || ConsentArgs::default().shows_preview();
+    let is_confirmed = is_given("yes") || is_given("dry_run") || is_interactive();
     if (asks && !is_harmless && !is_confirmed) || (!asks && UNASKED.contains(&name.as_str())) {
         let or_yes = if asks { ", or confirm with --yes" } else { "" };
         let failure = Failure::usage(format!("`nokv {name}` is destructive, and no cluster was specified"));

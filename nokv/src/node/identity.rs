@@ -162,6 +162,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         let said = Seldom::default();
         loop {
             let tried = self.try_to_join(link, &mut ident).await;
+            self.interim.set_awaits_init(ident.cluster == 0);
             if let Some(Founding { cluster_id, access }) = self.formation.founding() {
                 // Before the identity, so that the cluster never exists without its users.
                 self.store_first_table(access.as_ref())?;

@@ -1,6 +1,7 @@
 //! What the gRPC port answers while a node starts: that it is alive, and what it waits for.
 //! During a quick start nothing is accepted, so early callers wait in the listen backlog and are then served.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,6 +35,7 @@ pub(super) struct Interim {
     pub(super) readiness: Readiness,
     services: Arc<OnceLock<Router>>,
     is_needed: Arc<Notify>,
+    awaits_init: Arc<AtomicBool>,
 }
 
 impl Interim {
@@ -41,6 +43,11 @@ impl Interim {
     pub(super) fn waits_for(&self, reason: &str) {
         self.readiness.deny(reason);
         self.is_needed.notify_one();
+    }
+
+    /// Records whether the node has found no cluster to join. A script waits for that state before `nokv cluster init`.
+    pub(super) fn set_awaits_init(&self, awaits_init: bool) {
+        self.awaits_init.store(awaits_init, Ordering::Relaxed);
     }
 
     /// Serves `routes` until the node runs; behind TLS, only to callers with a certificate. The first call counts.
@@ -117,6 +124,7 @@ impl Diagnostics for Interim {
             // By this, `nokv health --ready` of release 0.3 fails.
             regions_without_leader: 1,
             unready_reason: Some(self.readiness.reason().unwrap_or_default()),
+            starting: !self.awaits_init.load(Ordering::Relaxed),
             ..PingResponse::default()
         }))
     }

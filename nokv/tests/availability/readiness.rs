@@ -112,7 +112,7 @@ fn a_hibernated_static_cluster_is_ready_while_it_has_a_quorum() {
 }
 
 #[test]
-fn a_node_is_alive_while_it_opens_its_data() {
+fn a_node_that_opens_its_data_is_alive_and_health_waits_for_it() {
     let (cluster, [address, status]) = (Cluster::new(), reserved_addresses());
     std::fs::write(cluster.path("hurt-1"), [0; 24]).unwrap();
     cluster.hang_syncs(1);
@@ -121,5 +121,11 @@ fn a_node_is_alive_while_it_opens_its_data() {
     let _node =
         Process::spawn(command.env("LD_PRELOAD", cluster.path("hurt.so")).env("NOKV_HURT", cluster.path("hurt-1")));
     assert_eq!(until("it listens", || try_request(&status, "GET", "/health", &[], b"")).status, 503);
-    until_unready((&address, &status), &["opening its data"]);
+    for (flags, state) in [(&["--ready"][..], "unready"), (&[][..], "starting")] {
+        until(state, || match run(&[&["health", "--addr", &address][..], flags].concat()) {
+            (1, out, _) if out.contains(&format!(": {state}: the node is opening its data")) => Ok(()),
+            (_, out, _) => Err(out),
+        });
+    }
+    assert_eq!(["/livez", "/readyz"].map(|path| get(&status, path).0), [200, 503]);
 }

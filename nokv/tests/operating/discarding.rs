@@ -8,23 +8,29 @@ use tempfile::TempDir;
 
 use crate::harness::{BINARY, Node, finish, run};
 
-/// Runs a command with a pseudo-terminal as its standard input and error, and types a line.
+/// Runs a command in the foreground of a pseudo-terminal, which is its standard input and error, and types a line.
 const TERMINAL: &str = "
-import os, subprocess, sys
+import fcntl, os, subprocess, sys, termios
 master, slave = os.openpty()
 os.write(master, sys.argv[1].encode() + b'\\n')
-code = subprocess.call(sys.argv[2:], stdin=slave, stderr=slave)
+take_terminal = lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+code = subprocess.call(sys.argv[2:], stdin=slave, stderr=slave, start_new_session=True, preexec_fn=take_terminal)
 os.write(slave, b'\\0')
 shown = b''
 while not shown.endswith(b'\\0'): shown += os.read(master, 4096)
 sys.stderr.buffer.write(shown[:-1])
 sys.exit(code)";
 
-/// The exit code, and whether the command has asked.
-fn typing(reply: &str, command: &str) -> (i32, bool) {
+/// The exit code, and whether the command has asked. `parent` is the program that starts the command, if any.
+fn on_terminal(reply: &str, parent: &[&str], command: &str) -> (i32, bool) {
+    let mut python = Command::new("python3");
     let (code, _, shown) =
-        finish(Command::new("python3").args(["-c", TERMINAL, reply, BINARY]).args(command.split(' ')));
+        finish(python.args(["-c", TERMINAL, reply]).args(parent).arg(BINARY).args(command.split(' ')));
     (code, shown.contains("This will ") && shown.contains("Continue? [y/N]"))
+}
+
+fn typing(reply: &str, command: &str) -> (i32, bool) {
+    on_terminal(reply, &[], command)
 }
 
 fn ask(command: &str) -> (i32, String, String) {
@@ -36,6 +42,18 @@ fn does(command: &str) -> String {
     let (code, out, error) = ask(command);
     assert_eq!(code, 0, "{command}: {error}");
     out
+}
+
+#[test]
+fn a_script_on_a_terminal_is_not_asked() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    node.does(&["space", "create", "carts"]);
+    node.does(&["put", "k", "1", "--space", "carts"]);
+    let command = format!("space drop carts --addr {}", node.address);
+    assert_eq!(typing("n", &command), (1, true));
+    assert_eq!(on_terminal("n", &["sh", "-c", r#""$@"; exit $?"#, "script"], &command), (0, false));
+    assert!(!node.does(&["space", "list"]).contains("carts"));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use nokv_proto::nokvpb::{PingRequest, PingResponse};
 use nokv_server::doctor::facts::is_unsupported;
 use nokv_server::doctor::words::{counted, duration};
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::gather::Caller;
@@ -23,6 +24,9 @@ use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::find_args::default_addr;
 use crate::tls_args::TlsArgs;
 
+/// The interval between two requests to a node that is starting.
+const PAUSE: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HealthArgs {
     /// Address of a node to check; may be repeated [default: NOKV_ADDR, else 127.0.0.1:20160]
@@ -32,7 +36,7 @@ pub(crate) struct HealthArgs {
     /// Also require that the node is a member of its cluster, and that its replicas have caught up
     #[arg(long)]
     ready: bool,
-    /// Time to wait for each node
+    /// Time to wait for each node to respond and to finish starting
     #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = parse_timeout)]
     timeout: Duration,
     #[command(flatten)]
@@ -48,11 +52,8 @@ pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
     }
     let caller =
         Caller { cluster: Default::default(), tls: args.tls.load().map_err(Failure::usage)?, timeout: args.timeout };
-    let ping = async |address: &&str| {
-        let answer = async { caller.call(DiagnosticsClient::new(caller.channel(address)?).ping(PingRequest {})).await };
-        status(answer.await, args.ready)
-    };
-    let nodes: Vec<_> = addresses.iter().zip(block_on(join_all(addresses.iter().map(ping)))?).collect();
+    let check = async |address: &&str| status(ping_after_start(&caller, address).await, args.ready);
+    let nodes: Vec<_> = addresses.iter().zip(block_on(join_all(addresses.iter().map(check)))?).collect();
     let is_healthy = nodes.iter().all(|(_, (status, _))| *status == "ok");
     let answer = if args.output.json {
         let nodes = nodes.iter().map(|(at, (status, why))| json!({ "address": at, "status": status, "reason": why }));
@@ -65,6 +66,24 @@ pub(crate) fn run(args: &HealthArgs) -> Result<Answer, Failure> {
         Answer::ok(lines.collect::<String>())
     };
     Ok(if is_healthy { answer } else { answer.with_exit(Exit::Error) })
+}
+
+/// Pings a node until it has started or the timeout expires. Returns the last response.
+async fn ping_after_start(caller: &Caller, address: &str) -> Result<PingResponse, Status> {
+    let mut last = Err(Status::deadline_exceeded("request timed out"));
+    let mut client = DiagnosticsClient::new(caller.channel(address)?);
+    let poll = async {
+        last = caller.call(client.ping(PingRequest {})).await;
+        while last.as_ref().is_ok_and(|ping| ping.starting) {
+            sleep(PAUSE).await;
+            // At the end of its start, the node closes the connection. A failed request is therefore repeated.
+            if let Ok(ping) = caller.call(client.ping(PingRequest {})).await {
+                last = Ok(ping);
+            }
+        }
+    };
+    let _ = timeout(caller.timeout, poll).await;
+    last
 }
 
 /// One word, and the reason unless it is "ok".
@@ -83,6 +102,7 @@ fn status(answer: Result<PingResponse, Status>, must_be_ready: bool) -> (&'stati
             ("stalled", format!("the Raft log has not been written for {}", duration(ping.stalled_ms)))
         }
         Ok(PingResponse { unready_reason: Some(why), .. }) if must_be_ready && !why.is_empty() => ("unready", why),
+        Ok(ping) if ping.starting => ("starting", ping.unready_reason.unwrap_or_default()),
         // Release 0.3 has no verdict of its own.
         Ok(ping) if must_be_ready && ping.unready_reason.is_none() && ping.regions_without_leader > 0 => {
             ("unready", format!("no leader is known for {}", counted(ping.regions_without_leader, "region")))

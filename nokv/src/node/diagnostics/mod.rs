@@ -134,6 +134,7 @@ impl diagnostics_server::Diagnostics for Diagnostics {
             stopping: *self.stopping.borrow(),
             regions_without_leader: without_leader as u64,
             unready_reason: Some(self.readiness.reason().unwrap_or_default()),
+            starting: false,
         }))
     }
 

@@ -10,6 +10,7 @@ use nokv_percolator::failpoint::{self, ACKNOWLEDGE_UNCONFIRMED};
 use nokv_percolator::{Key, Timestamp};
 use nokv_proto::errors::{ErrorCode, Tagged};
 use nokv_proto::kvrpcpb::{Action, CheckTxnStatusRequest, LockInfo};
+use tokio::time::Instant;
 
 use super::known_outcomes::TxnOutcome;
 use super::resolve::LockGroup;
@@ -66,6 +67,27 @@ impl Client {
             Err(_) if is_older() => self.confirm(read_ts).await,
             outcome => outcome,
         }
+    }
+
+    /// Ends a write that has found nothing to change at `read_ts`. An unconfirmed commit may have made the same change,
+    /// so the write succeeds only after the semi-synchronous standby has confirmed `read_ts`. For NoKV's own programs.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`]: nothing was written, and the write may be repeated.
+    #[doc(hidden)]
+    pub async fn confirm_unchanged(&self, read_ts: Timestamp) -> Result<()> {
+        let Some(confirmations) = &self.inner.confirmations else { return Ok(()) };
+        let began = Instant::now();
+        let last = match confirmations.is_required(read_ts).await {
+            Some(true) if confirmations.had_standby() => {
+                "nothing was changed, and the standby has not confirmed earlier writes"
+            }
+            // The mode is asynchronous, or this cluster is itself a standby.
+            Some(_) => return Ok(()),
+            None => "nothing was changed, and placement has not confirmed earlier writes",
+        };
+        let outcome = self.confirm(read_ts).await;
+        outcome.map_err(|_| Error::Unavailable { operation: "write", waited: began.elapsed(), last: last.to_owned() })
     }
 
     /// As [`Client::confirm`], for a transaction identified by its start timestamp and primary key. The client's

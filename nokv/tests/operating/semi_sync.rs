@@ -245,6 +245,30 @@ async fn without_a_confirmation_no_client_hears_of_a_success_or_of_a_rollback() 
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_deletion_does_not_succeed_before_the_standby_has_the_first() {
+    let dir = TempDir::new().unwrap();
+    let primary = Primary::over(Node::start(dir.path(), &FLAGS)).await;
+    let gateway = Gateway::start(&primary.node);
+    let (ask, delete) = (|line: &str| gateway.connect().ask(line), || primary.node.run(&["delete", "--prefix", "k"]));
+    primary.client.put("k1", "1").await.unwrap();
+    let stored = ask("SET n 1");
+    primary.set(Mode::SemiSynchronous, 100).await;
+    primary.outlast(MODE_LEASE_MS).await;
+
+    assert_eq!(delete().0, 3);
+    let (code, _, said) = delete();
+    assert!(code == 1 && said.contains("has not confirmed earlier writes"), "{code}: {said}");
+    assert!(ask("FLUSHDB").starts_with("-UNCONFIRMED "));
+    for line in ["FLUSHDB", "FLUSHALL", "DEL n"] {
+        let reply = ask(line);
+        assert!(reply.starts_with("-TRYAGAIN ") && reply.contains("has not confirmed"), "{line}: {reply}");
+    }
+
+    primary.set(Mode::Asynchronous, 0).await;
+    assert_eq!((delete().0, ask("FLUSHALL")), (0, stored));
+}
+
 /// client-rust's `rollback` after a failed `commit` sends such requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_after_an_unconfirmed_commit_undoes_no_part_of_it() {

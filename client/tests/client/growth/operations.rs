@@ -132,6 +132,7 @@ pub const UNMEASURED: &[&str] = &[
     "Client::collect_garbage",
     "Client::confirm",
     "Client::confirm_read",
+    "Client::confirm_unchanged",
     "Client::create_snapshot",
     "Client::drop_snapshot",
     "Client::finish_decided_locks",

@@ -242,8 +242,8 @@ impl<'s> Attempt<'s> {
         !self.is_independent && !self.strategy.takes_locks()
     }
 
-    /// Writes what was changed, if anything was. This ends the attempt.
-    pub(crate) async fn commit(&mut self) -> Result<()> {
+    /// Writes what was changed, if anything was. This ends the attempt. `is_write`: the attempt ran a write command.
+    pub(crate) async fn commit(&mut self, is_write: bool) -> Result<()> {
         let changes = self.view.changes();
         let Source::Transaction(Some(mut begun)) = std::mem::replace(&mut self.source, Source::Newest) else {
             if !changes.is_empty() {
@@ -262,6 +262,7 @@ impl<'s> Attempt<'s> {
             begun.expires(&key.entry(), at_ms);
             self.first_expiry_ms = begun.first_expiry_ms;
         }
+        let unchanged_at = (is_write && changes.is_empty()).then(|| begun.read_ts());
         for mutation in changes {
             match mutation.write {
                 Write::Put(value) => begun.transaction.put(mutation.key, value)?,
@@ -269,7 +270,11 @@ impl<'s> Attempt<'s> {
                 Write::Lock => begun.transaction.lock_key(mutation.key)?,
             }
         }
-        begun.commit().await.map(drop)
+        begun.commit().await?;
+        match unchanged_at {
+            Some(read_ts) => Box::pin(self.shared.gateway.client().confirm_unchanged(read_ts)).await,
+            None => Ok(()),
+        }
     }
 
     /// The moment that it reads at, as far as times to live are concerned.

@@ -112,7 +112,7 @@ impl Shared {
                 }
                 let ran = attempt.run_batch(batch).await?;
                 if matches!(ran, Ran::All(_)) {
-                    attempt.commit().await?;
+                    attempt.commit(writes).await?;
                 }
                 Ok::<_, Error>(ran)
             };

@@ -116,7 +116,7 @@ async fn preview(args: &DeleteArgs, keys: &KeySet, prefix: &[u8]) -> Result<Prev
 }
 
 async fn delete(keys: &KeySet, prefix: &[u8], deleted: &mut usize) -> Result<(), Failure> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let (mut batch, mut bytes, read_ts) = (Vec::new(), 0, keys.client().timestamp().await?);
     let add = async |key: Bytes, _| {
         if batch.len() == BATCH_KEYS || bytes >= BATCH_BYTES {
             keys.delete(&batch).await?;
@@ -128,8 +128,10 @@ async fn delete(keys: &KeySet, prefix: &[u8], deleted: &mut usize) -> Result<(),
         batch.push(Bytes::copy_from_slice(&key));
         Ok::<_, Failure>(())
     };
-    keys.for_each(prefix, keys.client().timestamp().await?, true, add).await?;
-    if !batch.is_empty() {
+    keys.for_each(prefix, read_ts, true, add).await?;
+    if batch.is_empty() {
+        keys.client().confirm_unchanged(read_ts).await?;
+    } else {
         keys.delete(&batch).await?;
     }
     *deleted += batch.len();

@@ -39,7 +39,15 @@ impl Mode {
         }
     }
 
-    fn store_in(self, record: &mut ReplicationRecord) {
+    /// The mode that a stopped link had. Its record keeps the timeout, which is zero in the asynchronous mode.
+    pub(crate) fn before_stop(record: &ReplicationRecord) -> Mode {
+        match record.timeout_ms {
+            0 => Mode::Asynchronous,
+            timeout_ms => Mode::SemiSynchronous { timeout: Duration::from_millis(timeout_ms) },
+        }
+    }
+
+    pub(crate) fn store_in(self, record: &mut ReplicationRecord) {
         let (mode, timeout) = match self {
             Mode::Asynchronous => (replication_record::Mode::Asynchronous, Duration::ZERO),
             Mode::SemiSynchronous { timeout } => (replication_record::Mode::SemiSynchronous, timeout),

@@ -13,6 +13,7 @@ use crate::error::{Result, refuse};
 use crate::failpoints::REJOIN_AFTER_DRILL;
 use crate::link::{Link, require_close_clocks, settle};
 use crate::metadata;
+use crate::mode::Mode;
 use crate::preflight::Preview;
 use crate::ranges::Range;
 use crate::site::{Side, newest};
@@ -121,7 +122,7 @@ impl Link {
         }
         if new.role() == Role::None {
             new.open().await?;
-            new.adopt(&old, old.record.resolved_ts).await?;
+            new.adopt(&old, old.record.resolved_ts, Mode::Asynchronous).await?;
         }
         if old.phase() == Phase::Rejoining {
             cut_back(&new, &mut old).await?;

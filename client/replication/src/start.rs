@@ -6,13 +6,14 @@ use std::time::Duration;
 use nokv_client::{Feature, ShownKey};
 use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::ReplicationRecord;
-use nokv_proto::nokvpb::replication_record::{Mode, Phase, Role};
+use nokv_proto::nokvpb::replication_record::{Phase, Role};
 use nokv_proto::nokvpb::standby_step_request::{State, Step, Subject};
 
 use crate::error::{Error, Result, refuse};
 use crate::failpoints::{OVERWRITE_ANY_CLUSTER, SKIP_RIGHTS_CHECK};
 use crate::link::{Link, require_close_clocks, require_no_other_peer, settle};
 use crate::metadata;
+use crate::mode::Mode;
 use crate::preflight::Preview;
 use crate::ranges::Range;
 use crate::site::{Side, newest};
@@ -44,7 +45,7 @@ enum Task {
 
 impl Link {
     /// Makes the second cluster, which must be empty, the standby of the first. [`Link::run`] then copies the data.
-    /// Clusters that replicate already, in either direction, stay as they are; a stopped link is resumed.
+    /// Clusters that replicate already, in either direction, stay as they are; a stopped link resumes in its mode.
     ///
     /// # Errors
     /// [`Error::Refused`] if the second cluster has keys, if both are the same, or if one has another peer.
@@ -104,7 +105,7 @@ impl Link {
         }
         if task == Task::Create {
             standby.require_no_restore()?;
-            if primary.record.mode() == Mode::SemiSynchronous {
+            if Mode::of(&primary.record) != Mode::Asynchronous {
                 return refuse(format!(
                     "commits on {primary} cannot wait for a new standby; run `nokv replication mode async` there first"
                 ));
@@ -132,7 +133,8 @@ impl Link {
             prepare(&mut primary, &mut standby, setup).await?;
         } else if primary.role() == Role::None {
             primary.open().await?;
-            primary.adopt(&standby, standby.position()).await?;
+            let mode = Mode::before_stop(&primary.record);
+            primary.adopt(&standby, standby.position(), mode).await?;
         }
         if task == Task::CopyAgain {
             standby.begin_full_copy(&primary).await?;
@@ -250,7 +252,7 @@ async fn prepare(primary: &mut Side<'_>, standby: &mut Side<'_>, setup: Setup) -
     if primary.role() == Role::None {
         primary.open().await?;
         let now = primary.site.timestamp().await?.0;
-        primary.adopt(standby, now).await?;
+        primary.adopt(standby, now, Mode::Asynchronous).await?;
     }
     let copy_ts = primary.site.timestamp().await?.0;
     standby.begin_copy(primary, copy_ts, vec![Range::default()]).await
@@ -300,11 +302,12 @@ pub(crate) fn beginning(record: &ReplicationRecord, peer: &Side<'_>) -> Replicat
 impl Side<'_> {
     /// Makes a cluster without a role the primary of `standby`. It holds garbage collection at `from`, and its clock
     /// moves above all that the standby has allocated.
-    pub(crate) async fn adopt(&mut self, standby: &Side<'_>, from: u64) -> Result<()> {
+    pub(crate) async fn adopt(&mut self, standby: &Side<'_>, from: u64, mode: Mode) -> Result<()> {
         let highest_ts = self.record.highest_ts.max(newest(&standby.record));
         let copy_ts = if standby.is_complete() { 0 } else { from };
         let edit = |record: &mut ReplicationRecord| {
             *record = ReplicationRecord { resolved_ts: from, copy_ts, highest_ts, ..beginning(record, standby) };
+            mode.store_in(record);
         };
         self.enter(Role::Primary, Phase::Streaming, edit).await
     }

@@ -105,6 +105,7 @@ impl Side<'_> {
                 (record.link_id, record.peer_cluster_id) = (0, 0);
             }
             (record.fenced, record.diverged, record.peer_unfenced) = (false, false, false);
+            // The timeout stays: see `Mode::before_stop`.
             record.set_mode(Mode::Asynchronous);
         };
         self.enter(Role::None, phase, edit).await?;

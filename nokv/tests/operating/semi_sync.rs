@@ -1,4 +1,4 @@
-//! Semi-synchronous commits on a real node, for every kind of client. Except in the last test, the test plays the
+//! Semi-synchronous commits on a real node, for every kind of client. In most tests, the test plays the
 //! replicator: it follows the change feed, and confirms its resolved timestamps to the primary.
 
 use std::collections::BTreeSet;
@@ -375,6 +375,26 @@ async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_com
     keys.extend(std::iter::from_fn(|| received.try_recv().ok()));
     assert_eq!(west.client.batch_get(&keys).await.unwrap().len(), keys.len());
     west.client.put("after", "1").await.unwrap();
+}
+
+#[test]
+fn a_stopped_link_resumes_in_its_mode() {
+    let dirs = [(); 2].map(|()| TempDir::new().unwrap());
+    let [west, east] = [0, 1].map(|at| Node::start(dirs[at].path(), &[]));
+    let start = ["replication", "start", "--peer-addr", &east.address];
+    let replicator = Process::spawn(nokv(&start).args(["--addr", &west.address]));
+    replicator.prints("streaming:");
+    until("the mode is set", || west.run(&["replication", "mode", "semi-sync", "--commit-timeout", "100ms"]).0 == 0);
+    drop(replicator);
+    let resume = || {
+        west.does(&["replication", "stop"]);
+        west.does(&["put", "stopped", "1"]);
+        let said = west.does(&[&start[..], &["--no-run"]].concat());
+        (said.contains("the mode is semi-synchronous"), west.run(&["put", "resumed", "1"]).0)
+    };
+    assert_eq!(resume(), (true, 3));
+    west.does(&["replication", "mode", "async"]);
+    assert_eq!(resume(), (false, 0));
 }
 
 /// The response to the same idempotent request.

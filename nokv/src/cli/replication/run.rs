@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use nokv_proto::errors;
 use nokv_proto::nokvpb::replication_record::Role;
-use nokv_replication::{Error, Event, Link, Setup};
+use nokv_replication::{Error, Event, Link, Mode, Setup};
 use serde_json::{Value, json};
 
 use super::peer::LinkArgs;
@@ -26,6 +26,8 @@ const UNFINISHED: &str = "the cluster at --peer-addr may be an incomplete standb
                           again, or give up with `nokv replication stop` on both clusters";
 /// The change feed has passed such timestamps long ago.
 const COUNTERS: &str = "the primary refuses writes whose timestamps are not from the cluster";
+const SEMI_SYNC: &str = "the mode is semi-synchronous, so commits time out until the standby has caught up; to change \
+                         the mode, run `nokv replication mode async`";
 /// Failures are printed no more often than this; many requests fail together.
 const FAILURE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -61,7 +63,7 @@ pub(super) async fn start(args: &StartArgs) -> Result<Answer, Failure> {
     let missing = format!("they are missing on {}", standby.name());
     let direction = is_reversed.then(|| format!("{} is the primary; the roles stay as they are", primary.name()));
     let notes = [direction, raw_keys(primary, &missing).await, raw_keys(standby, HIDDEN).await];
-    let notes = Vec::from_iter(notes.into_iter().flatten());
+    let mut notes = Vec::from_iter(notes.into_iter().flatten());
     if args.consent.shows_preview() {
         let preview = shown(&link.preview_start(setup).await?, Some("keys to discard"), &notes);
         if let Some(answer) = args.consent.confirm(&preview, json)? {
@@ -69,6 +71,9 @@ pub(super) async fn start(args: &StartArgs) -> Result<Answer, Failure> {
         }
     }
     link.start_with(setup).await.map_err(|error| failure(error, &[primary, standby], UNFINISHED))?;
+    if primary.status().await.is_ok_and(|status| Mode::of(&status.record.unwrap_or_default()) != Mode::Asynchronous) {
+        notes.push(SEMI_SYNC.to_owned());
+    }
     let mut left_out = NOT_REPLICATED.to_vec();
     if statuses.iter().any(|status| status.lineage.as_ref().is_none_or(|lineage| lineage.current() == 0)) {
         left_out.extend(NOT_REPLICATED_BELOW_0_4);

@@ -86,6 +86,18 @@ pub(crate) async fn preview(from: &Side<'_>, to: &Side<'_>) -> Result<ApplyMetad
     apply(to, &metadata, true).await
 }
 
+/// Names the entries that the present metadata of `from` would add to `to`, or change there.
+pub(crate) async fn additions(from: &Side<'_>, to: &Side<'_>) -> Result<Vec<String>> {
+    let ApplyMetadataResponse { mut differences, removed, .. } = preview(from, to).await?;
+    // A removed token and an added token can have the same name.
+    for name in &removed {
+        if let Some(index) = differences.iter().position(|difference| difference == name) {
+            differences.remove(index);
+        }
+    }
+    Ok(differences)
+}
+
 /// The entries that `old` has changed after `since`, and in which `new` differs. If the journal does not reach back
 /// that far, any entry of `old` may have changed.
 pub(crate) async fn unreplicated(old: &Side<'_>, new: &Side<'_>, since: u64) -> Result<Vec<Discarded>> {

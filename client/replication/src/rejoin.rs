@@ -60,7 +60,7 @@ impl Link {
         if let Some(cut) = cut.filter(|_| old.role() != Role::Standby) {
             (preview.keys, preview.is_harmless) = (old.count_changes(cut.unique_after).await?, false);
             preview.metadata = metadata::unreplicated(&old, &new, cut.unique_after).await?;
-            let taken = metadata::preview(&new, &old).await?.differences;
+            let taken = metadata::additions(&new, &old).await?;
             if !taken.is_empty() {
                 preview.notes.push(format!("these become valid on {old}, as {new} has them: {}", taken.join(", ")));
             }

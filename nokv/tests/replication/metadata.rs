@@ -82,6 +82,20 @@ fn a_switchover_names_what_it_shares_and_a_rejoin_saves_what_it_drops() {
     assert_eq!(json(&east.command(&format!("auth import {file}")))["users"], 1);
 }
 
+#[test]
+fn a_rejoin_does_not_name_a_revoked_token_as_valid() {
+    let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));
+    does(&east.command("user create ann"));
+    does(&east.command("token create ann --name leaked"));
+    spawn(&east.with(&west, "start")).prints("streaming:");
+    for command in ["replication promote --accept-loss", "token revoke leaked", "user create new"] {
+        does(&west.command(command));
+    }
+    let preview = does(&west.with(&east, "rejoin --dry-run"));
+    let valid = preview.lines().find(|line| line.contains("become valid")).unwrap();
+    assert!(valid.ends_with("has them: user \"new\""), "{preview}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_promotion_or_a_revocation_does_not_succeed_while_a_store_lacks_the_permissions() {
     let (east, west) = (Cluster::start(&[]), Cluster::start(&[]));

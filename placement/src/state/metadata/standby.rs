@@ -91,6 +91,7 @@ impl State {
         let own = self.own_entries(old.clone(), &received, &dropped, snapshot, caller);
         let mut new = merge(&own, &primary, &dropped, received.is_erased).ok_or(INVALID)?;
         response.differences = old.differences(&new).map(describe).collect();
+        response.removed = old.0.iter().filter(|(key, _)| !new.0.contains_key(*key)).map(describe).collect();
         response.own = new.0.iter().filter(|(key, _)| !primary.0.contains_key(*key)).map(describe).collect();
         let name_there = |id: u32| {
             Some(KeyspaceMeta::decode(primary.0.get(&key(Kind::Keyspace, id.to_be_bytes()))?.clone()).ok()?.name)

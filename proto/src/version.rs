@@ -105,6 +105,8 @@ features! {
     JointMoves = (0, 5, "moving a replica by a joint change"),
     /// The service `nokvpb.Scheduling`.
     RegionPause = (0, 5, "pausing the scheduling of a region"),
+    /// The value `NO_LEASE` in a request to `nokvpb.Confirmation`.
+    ModeWithoutLease = (0, 5, "requesting the replication mode without a lease"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

@@ -158,12 +158,14 @@ impl Confirmations {
         Some(self.is_required(now).await? || self.known.borrow().has_standby)
     }
 
-    /// Requests the mode and a new lease from placement, unless a request is in flight. Stores use this method.
+    /// Requests the mode from placement, unless a request is in flight. Also requests a lease if `renews_lease` is set,
+    /// or if no lease was received yet. Stores use this method.
     #[doc(hidden)]
-    pub async fn refresh(&self) {
+    pub async fn refresh(&self, renews_lease: bool) {
         // The mutex is not held during this request, so that a hung request cannot delay commits.
         let changes = self.known.subscribe();
-        let request = ConfirmationRequest { wait: Wait::None.into(), known_ts: 0 };
+        let wait = if renews_lease || self.known.borrow().acknowledge.is_zero() { Wait::None } else { Wait::NoLease };
+        let request = ConfirmationRequest { wait: wait.into(), known_ts: 0 };
         let is_idle = self.turn.try_lock().is_ok();
         if is_idle
             && let Ok(response) = self.send(request).await

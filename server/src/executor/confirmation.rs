@@ -33,7 +33,7 @@ pub(super) const HELD_MAX: usize = 8_192;
 const HURRY_FOR: Duration = Duration::from_millis(100);
 /// The polling interval while no change feed runs, and the backoff after an error.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How often a store fetches the replication mode. In asynchronous mode, each response renews a lease under which the
+/// How often a store fetches the replication mode. In asynchronous mode, the response can renew a lease under which the
 /// store acknowledges commits without asking placement.
 const MODE_EVERY: Duration = Duration::from_secs(1);
 /// The epoch of the standby mark that a leader sets by itself, which leaves the region writable. Placement's
@@ -69,6 +69,8 @@ pub(super) struct SemiSync {
     unconfirmed: AtomicU64,
     /// True if the mode was semi-synchronous in the last response to [`Executor::watch_waiting_commits`].
     is_on: AtomicBool,
+    /// True if a request has checked the lease since the mode was fetched last.
+    is_lease_used: AtomicBool,
     hurry_until: Mutex<Option<Instant>>,
 }
 
@@ -155,6 +157,10 @@ impl<E: Engine> Authorized<'_, E> {
     /// How long a commit at `commit_ts` must wait for the standby; `None` if the store certainly need not wait.
     fn wait_in(&self, region: RegionId, commit_ts: Timestamp) -> Option<StandbyWait> {
         let (wait, confirmations) = self.request.standby_wait.zip(self.semi_sync.confirmations.as_ref())?;
+        // The load keeps the cache line shared between the request threads.
+        if !self.semi_sync.is_lease_used.load(Ordering::Relaxed) {
+            self.semi_sync.is_lease_used.store(true, Ordering::Relaxed);
+        }
         // A region that replicates to a standby normally has a standby mark. The mark cannot be relied on if the region
         // has left this store, or if the cluster may have leaders of release 0.3, which set no marks.
         let may_have_standby = || {
@@ -212,7 +218,11 @@ impl<E: Engine> Executor<E> {
     pub(crate) async fn follow_mode(&self) {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {
-            confirmations.refresh().await;
+            // A lease costs placement a timestamp, so an idle store without a standby lets its lease expire.
+            let renews_lease = self.semi_sync.is_lease_used.swap(false, Ordering::Relaxed)
+                || self.has_standby()
+                || self.raftstore.cluster_version().require(Feature::ModeWithoutLease).is_err();
+            confirmations.refresh(renews_lease).await;
             if self.awaits_standby() {
                 let mut unmarked = self.raftstore.leader_regions();
                 unmarked.retain(|region| !self.is_marked(*region));

@@ -3,8 +3,10 @@
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use nokv_client::{ConfirmationSource, OracleError, TimestampOracle};
+use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use nokv_proto::version::Version;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::super::confirmation::HELD_MAX;
 use super::*;
@@ -62,4 +64,44 @@ async fn without_placement_only_a_marked_region_holds_its_commits() {
     assert_eq!(executor.prewrite(&context(1), prewrite(&["a"], 5), Timestamp::ZERO).await.unwrap().errors, []);
     let commit = Commit { keys: vec![Key::encode(b"a")], start_ts: Timestamp(5), commit_ts: Timestamp(7) };
     executor.write(&context(1), &commit).await.unwrap().unwrap();
+}
+
+/// Placement of a cluster without a standby. It reports the kind of each request.
+#[derive(Clone)]
+struct Reporting(UnboundedSender<Wait>);
+
+impl TimestampOracle for Reporting {
+    fn timestamps(&self, _: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
+        std::future::pending().boxed()
+    }
+
+    fn confirmation_source(&self) -> Option<Arc<dyn ConfirmationSource>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+impl ConfirmationSource for Reporting {
+    fn ask(&self, request: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>> {
+        self.0.send(request.wait()).unwrap();
+        let acknowledge_ts = if request.wait() == Wait::NoLease { 0 } else { 100 };
+        std::future::ready(Ok(ConfirmationResponse { acknowledge_ts, ..Default::default() })).boxed()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_standby_only_a_store_that_commits_renews_its_lease() {
+    let (rig, (sender, mut requests)) = (Rig::start(ExecutorOptions::default()).await, unbounded_channel());
+    rig.raftstore.cluster_version().assume(Version::CURRENT);
+    let owner = rig.executor.clone().with_oracle(Arc::new(Reporting(sender)));
+    let check = async {
+        assert_eq!([requests.recv().await, requests.recv().await], [Some(Wait::None), Some(Wait::NoLease)]);
+        let executor = holding_commits(&owner);
+        assert!(executor.hold_response(RegionId(1), Some(Timestamp(7))).await.is_ok());
+        assert_eq!([requests.recv().await, requests.recv().await], [Some(Wait::None), Some(Wait::NoLease)]);
+    };
+    tokio::select! {
+        biased;
+        () = check => {}
+        () = owner.follow_mode() => panic!("the store no longer fetches the mode"),
+    }
 }

@@ -149,6 +149,7 @@ impl<E: Engine> Placement<E> {
                     host.stalls.inc();
                 }
             }
+            Wait::NoLease => return Ok(first),
             Wait::Progress | Wait::None => {}
         }
         let before = terms()?;

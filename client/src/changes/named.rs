@@ -25,6 +25,7 @@ pub struct NamedFeed {
     service_id: String,
     position: Option<Timestamp>,
     may_be_lost: bool,
+    has_expired: bool,
     ttl: Duration,
 }
 
@@ -54,7 +55,7 @@ impl Client {
         let position = (found.position != 0).then_some(Timestamp(found.position));
         let may_be_lost =
             position.is_none() && self.lineage().await?.last_change().is_some_and(|it| it.cause() != Cause::Created);
-        Ok(NamedFeed { client: self.clone(), service_id, position, may_be_lost, ttl })
+        Ok(NamedFeed { client: self.clone(), service_id, position, may_be_lost, has_expired: found.expired, ttl })
     }
 }
 
@@ -65,9 +66,16 @@ impl NamedFeed {
         self.position
     }
 
-    /// True if the name was not found in a cluster that has lost data or changed its replication role.
+    /// True if garbage collection has passed the expired position, or if the name was not found in a cluster that has
+    /// lost data or changed its replication role.
     pub fn may_be_lost(&self) -> bool {
-        self.may_be_lost
+        self.has_expired || self.may_be_lost
+    }
+
+    /// True if placement has the name, with a position or without.
+    #[doc(hidden)]
+    pub fn exists(&self) -> bool {
+        self.has_expired || self.position.is_some()
     }
 
     /// How long the position is kept after an acknowledgement: 24 hours, or one hour for a user without the right

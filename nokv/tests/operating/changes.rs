@@ -12,7 +12,7 @@ use nokv_proto::tikvpb::tikv_client::TikvClient;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::harness::{Node, nokv};
+use crate::harness::{Node, nokv, until_async};
 
 async fn destroy(node: &Node, start: &'static str, end: &'static str) {
     let mut tikv = TikvClient::connect(format!("http://{}", node.address)).await.unwrap();
@@ -168,6 +168,31 @@ async fn a_named_feed_resumes_after_garbage_collection_and_a_restart() {
     let client = node.client();
     let now = client.timestamp().await.unwrap();
     assert_eq!(client.collect_garbage(now).await.unwrap().safe_point, now);
+}
+
+#[tokio::test]
+async fn an_expired_feed_resumes_until_garbage_collection_has_passed_it_and_is_then_invalidated() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let client = node.client();
+    let read = |name: &str| {
+        let out = node.does(&["changes", "--name", name, "--no-follow", "--transactions"]);
+        Vec::from_iter(out.lines().map(|line| line.split('\t').nth(1).unwrap().to_owned()))
+    };
+    for (passes_position, expected) in [(false, "put"), (true, "invalidated")] {
+        let position = client.timestamp().await.unwrap();
+        for holder in ["feed/mirror", "feed/forgotten"] {
+            client.hold_versions(holder, position, Duration::from_secs(1)).await.unwrap();
+        }
+        let written = client.put("k", "1").await.unwrap();
+        until_async("the positions expire", async || node.json(&["cluster", "status"])["holders"][0].is_null()).await;
+        let safe_point = if passes_position { written } else { position };
+        assert_eq!(client.collect_garbage(safe_point).await.unwrap().safe_point, safe_point);
+        assert_eq!(read("mirror"), [expected]);
+        assert_eq!(read("mirror"), [""; 0]);
+    }
+    node.does(&["changes", "--name", "forgotten", "--forget"]);
+    assert_eq!(read("forgotten"), [""; 0]);
 }
 
 #[tokio::test]

@@ -8,6 +8,8 @@ use super::{Refusal, Reply, State};
 
 /// The most holders at a time.
 const HOLDERS_MAX: usize = 1_000;
+/// The most named feeds whose records are kept after they have expired.
+const EXPIRED_FEEDS_MAX: usize = 1_000;
 /// The most characters in a holder's or a snapshot's name.
 const NAME_BYTES_MAX: usize = 128;
 /// Name that clients get for the holder of the safe point if there is none.
@@ -51,7 +53,7 @@ impl State {
         batch: &mut WriteBatch,
     ) -> Result<Reply, Refusal> {
         check_name(&holder)?;
-        let known = self.holders.contains_key(&holder);
+        let known = self.holders.get(&holder).is_some_and(|record| record.until_ms > now_ms);
         let adds = ttl_s > 0 && !known;
         if adds && self.holders.values().filter(|other| other.until_ms > now_ms).count() >= HOLDERS_MAX {
             return Err(Refusal::Full { what: "service safe points", count: HOLDERS_MAX });
@@ -70,7 +72,8 @@ impl State {
 
     /// The holder with the lowest safe point, a service or a named snapshot; without any, the safe point itself.
     pub fn least_holder(&self, now_ms: u64) -> ServiceSafePoint {
-        let services = self.holders.iter().map(|(name, record)| ServiceSafePoint {
+        let unexpired = self.holders.iter().filter(|(_, record)| record.until_ms > now_ms);
+        let services = unexpired.map(|(name, record)| ServiceSafePoint {
             holder: name.clone(),
             ttl_s: seconds_left(record.until_ms, now_ms),
             safe_point: record.safe_point,
@@ -95,15 +98,26 @@ impl State {
         }
     }
 
+    /// Removes the expired holders. The record of a named feed stays, so that an expired feed differs from a new feed.
     fn expire(&mut self, now_ms: u64, batch: &mut WriteBatch) {
+        let feeds = self.holders.iter().filter(|(name, record)| record.until_ms <= now_ms && is_feed(name));
+        let mut expiries_ms = Vec::from_iter(feeds.map(|(_, record)| record.until_ms));
+        expiries_ms.sort_unstable();
+        let feeds_removed_to_ms = expiries_ms.into_iter().nth_back(EXPIRED_FEEDS_MAX).unwrap_or(0);
         self.holders.retain(|name, record| {
-            let holds = record.until_ms > now_ms;
-            if !holds {
+            let is_kept = record.until_ms > if is_feed(name) { feeds_removed_to_ms } else { now_ms };
+            if !is_kept {
                 Records(batch).holder(name, None);
             }
-            holds
+            is_kept
         });
     }
+}
+
+/// True for the holder of a named feed: `feed/NAME`, or `user/USER/feed/NAME` for a user without the right `operate`.
+fn is_feed(holder: &str) -> bool {
+    let of_user = holder.strip_prefix("user/").and_then(|rest| rest.split_once('/'));
+    of_user.map_or(holder, |(_, name)| name).starts_with("feed/")
 }
 
 /// Remaining lifetime of a holder in seconds; `i64::MAX` = for ever.
@@ -119,4 +133,22 @@ pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
         return Err(Refusal::Wrong("a name must have 1 to 128 bytes and no control characters"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_expired_feeds_are_kept_and_hold_nothing() {
+        let (mut state, mut batch) = (State::default(), WriteBatch::new());
+        let feeds = (0..=EXPIRED_FEEDS_MAX).map(|number| format!("user/ann/feed/{number}"));
+        for (holder, second) in feeds.chain(["backup/1".to_owned(), "feed/last".to_owned()]).zip(0..) {
+            state.hold_safe_point(holder, 5, 1, second * 1_000, &mut batch).unwrap();
+        }
+        assert!(matches!(state.advance_safe_point(9, 2_000_000, &mut batch), Reply::SafePoint(9)));
+        assert_eq!(state.least_holder(2_000_000).holder, NOBODY);
+        let names = ["user/ann/feed/1", "user/ann/feed/2", "backup/1", "feed/last"];
+        assert_eq!(names.map(|name| state.holders.contains_key(name)), [false, true, false, true]);
+    }
 }

@@ -66,7 +66,9 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             None => None,
         };
         if let (Some(named), Some(name)) = (named.take_if(|_| args.forget), &args.name) {
-            named.position().ok_or_else(|| Failure::not_found(format_args!("feed {name:?}")))?;
+            if !named.exists() {
+                return Err(Failure::not_found(format_args!("feed {name:?}")));
+            }
             named.remove().await?;
             let json = args.connect.output.json;
             return Ok(said(json, format!("feed {name} removed"), &json!({ "name": name, "removed": true })));

@@ -136,9 +136,12 @@ impl<E: Engine> FeedState for FeedStateService<E> {
         let service_id = request.into_inner().service_id.into();
         let hold = UpdateServiceGcSafePointRequest { service_id, ..UpdateServiceGcSafePointRequest::default() };
         let (holder, _) = self.0.holder_of(&scope, &hold).await?;
-        let position = self.0.look(|leader| leader.state.holders().get(&holder).map_or(0, |hold| hold.safe_point))?;
+        let (position, expired) = self.0.look(|leader| match leader.state.holders().get(&holder) {
+            Some(hold) if hold.safe_point >= leader.state.safe_point() => (hold.safe_point, false),
+            passed => (0, passed.is_some()),
+        })?;
         let ttl_seconds_max = scope.limited_holder()?.map_or(0, |_| USER_TTL_MAX_S.unsigned_abs());
-        Ok(Response::new(GetFeedResponse { position, ttl_seconds_max }))
+        Ok(Response::new(GetFeedResponse { position, ttl_seconds_max, expired }))
     }
 
     async fn start_log_backup(

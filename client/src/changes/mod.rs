@@ -45,6 +45,7 @@ use self::transactions::Transactions;
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
 use crate::read::scan::ScanRange;
+use crate::refusal::Refusal;
 use crate::space::Space;
 
 /// The most responses that share one request for the lineage.
@@ -188,6 +189,22 @@ impl Changes {
             self.void_at = Some(self.client.timestamp().await?);
         }
         Ok(self.resuming(FeedPosition::in_history(lineage.current(), from)))
+    }
+
+    /// Checks the permission to read all keys of the feed. A subscription checks it only for one region at a time.
+    ///
+    /// # Errors
+    /// [`Refusal::NotPermitted`]. Other failures are left to [`Changes::next`].
+    #[doc(hidden)]
+    pub async fn check_permission(&self) -> Result<()> {
+        for range in &self.stored {
+            match self.client.scan_keys_at(range.clone(), 1, self.resolved).await {
+                Err(error) if matches!(error.refusal(), Some(Refusal::NotPermitted { .. })) => return Err(error),
+                Err(_) => break,
+                Ok(_) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Where to resume once the events that were returned so far are processed.

@@ -46,3 +46,15 @@ async fn a_feed_needs_the_permission_to_read_for_as_long_as_it_runs() {
     ann.put("a2", "secret").await.unwrap();
     assert_eq!(next_key(&mut changes).await, Err(ErrorCode::PermissionDenied));
 }
+
+#[tokio::test]
+async fn a_denied_named_feed_stores_no_position() {
+    let cluster = Cluster::start();
+    cluster.add_users();
+    cluster.enable();
+    let bob = cluster.client("bob");
+    assert!(cluster.refuses("bob", "changes --name mirror --prefix b --no-follow").contains("denied"));
+    assert_eq!(bob.named_feed("mirror").await.unwrap().position(), None);
+    cluster.does("bob", "changes --name mirror --prefix a --no-follow");
+    assert!(bob.named_feed("mirror").await.unwrap().position().is_some());
+}

@@ -91,6 +91,10 @@ pub(crate) fn run(args: &ChangesArgs) -> Result<Answer, Failure> {
             _ if is_time => changes.since_date().await?,
             _ => changes,
         };
+        // A denied feed must neither hold back garbage collection nor move the stored position.
+        if named.is_some() {
+            changes.check_permission().await?;
+        }
         let mut output = FeedOutput::new(from);
         // A name that is stored again no longer shows the loss, so the invalidation has to be read first.
         if args.from.is_none() && named.as_ref().is_some_and(NamedFeed::may_be_lost) {

@@ -70,6 +70,20 @@ impl TlsArgs {
         self.user.is_some() || paths.iter().any(|path| path.is_some())
     }
 
+    /// The flags that are on the command line, with their values.
+    pub(crate) fn flags(&self) -> Vec<String> {
+        let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let flags = [
+            ("--certs-dir", text(&self.certs_dir)),
+            ("--user", self.user.clone()),
+            ("--token-file", text(&self.token_file)),
+            ("--ca-path", text(&self.ca_path)),
+            ("--cert-path", text(&self.cert_path)),
+            ("--key-path", text(&self.key_path)),
+        ];
+        flags.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?])).flatten().collect()
+    }
+
     /// The same with the directory's node certificate, if it has one and no user is named.
     pub(crate) fn preferring_node(self) -> Self {
         Self { prefers_node: true, ..self }

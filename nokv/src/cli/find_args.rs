@@ -44,9 +44,9 @@ pub(super) struct FindArgs {
     pub(super) nodes: NodesArgs,
     /// Use only a cluster whose nodes were started with this --cluster-name
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
-    cluster_name: Option<String>,
+    pub(super) cluster_name: Option<String>,
     #[command(flatten)]
-    tls: TlsArgs,
+    pub(super) tls: TlsArgs,
     /// The cluster that has answered first. The whole command stays with it.
     #[arg(skip = ClusterChoice::of_command())]
     pub(super) cluster: ClusterChoice,

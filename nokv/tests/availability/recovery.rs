@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::cluster::Cluster;
-use crate::harness::{nokv, run, until};
+use crate::harness::{finish, nokv, run, until};
 
 const KEYS: [&str; 4] = ["apple", "kiwi", "plum", "zest"];
 
@@ -206,6 +206,45 @@ fn one_node_of_three_is_recovered_and_the_lost_ones_are_stopped_when_they_return
     cluster.until_healthy();
     cluster.kill(3);
     assert_eq!(KEYS.map(|key| get(&cluster, key)), ["after"; 4]);
+}
+
+/// Runs the last command that `output` shows, and returns its output.
+fn run_printed(output: &str) -> Result<String, String> {
+    let line = output.split('`').rfind(|part| part.starts_with("nokv recover ")).unwrap();
+    let (code, out, said) = run(&Vec::from_iter(line.split(' ').skip(1)));
+    if code == 0 { Ok(out) } else { Err(format!("{line}: {said}")) }
+}
+
+#[test]
+fn the_printed_commands_recover_one_node_of_three() {
+    let mut cluster = start(&[]);
+    put(&cluster, "key", "before");
+    until_replicated(&cluster);
+    let [first, _, survivor] = [1, 2, 3].map(|store| cluster.node(store).proxy.address.clone());
+    let status = || run(&["recover", "status", "--addr", &survivor]).1;
+    until("store 3 names the other stores", || status().contains("All known stores respond"));
+    (1..=2).for_each(|store| cluster.kill(store));
+    let shown = status();
+    assert!(shown.contains(&format!("not responding: store 1 at {first}")) && shown.contains("--lost 1,2"), "{shown}");
+    cluster.kill(3);
+    let rebuilt = run_printed(&shown).unwrap();
+    cluster.start(3);
+    assert!(until("the recovery", || run_printed(&rebuilt)).contains("recovery 1 is complete"));
+    assert_eq!(get(&cluster, "key"), "before");
+}
+
+#[test]
+fn the_recovery_of_placement_asks_the_nodes_in_nokv_addr() {
+    let mut cluster = start(&[]);
+    [1, 3].into_iter().for_each(|store| cluster.kill(store));
+    cluster.node(2).proxy.forget_target();
+    let workdir = cluster.path("store-3");
+    let words = ["recover", "placement", "--lost", "1,2", "--dry-run", "--workdir", workdir.to_str().unwrap()];
+    let (lost, moved) = (&cluster.node(1).proxy.address, &cluster.running(2).address);
+    let (code, _, said) = finish(nokv(&words).env("NOKV_ADDR", format!("{lost},{moved}")));
+    assert!(code == 1 && said.contains("store 2 is named as lost, but is running"), "{said}");
+    let (code, _, said) = finish(nokv(&words).env("NOKV_ADDR", lost));
+    assert_eq!(code, 0, "{said}");
 }
 
 #[test]

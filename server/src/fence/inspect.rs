@@ -11,7 +11,7 @@ use nokv_percolator::{Holders, Key};
 use nokv_placement::state::State;
 use nokv_proto::accesspb::AccessTable;
 use nokv_proto::metapb::Region;
-use nokv_proto::nokvpb::{Fence, PlacementLog, StoreInspection, StoreWatermarks};
+use nokv_proto::nokvpb::{Fence, FencedStore, PlacementLog, StoreInspection, StoreWatermarks};
 use nokv_raftstore::entry::Payload;
 use nokv_raftstore::log_tail::{applied_safe_point, log_end, visit_unapplied};
 use nokv_raftstore::records::Liveness;
@@ -20,6 +20,7 @@ use nokv_raftstore::{PLACEMENT_REGION, RegionExt as _, RegionId, StoreError, Sto
 
 use super::StoreFence;
 use crate::access::{Access, now_ms};
+use crate::pd_client::KeptAddresses;
 
 /// Timestamps from here on mean "latest"; placement never hands them out.
 const TIMESTAMP_MAX: u64 = i64::MAX as u64;
@@ -49,6 +50,8 @@ impl<E: Engine> StoreDisk<E> {
         let ident = StoreIdent::load(engine)?.ok_or_else(no_ident)?;
         let regions = live_regions(engine)?;
         let members: BTreeSet<u64> = regions.iter().flat_map(|it| &it.peers).map(|peer| peer.store_id).collect();
+        let addresses = KeptAddresses::load(engine.clone())?.entries().into_iter();
+        let others = addresses.map(|(store, address)| FencedStore { store_id: store.0, directory_id: 0, address });
         Ok(StoreInspection {
             store_id: ident.store.0,
             directory_id: ident.directory,
@@ -57,6 +60,8 @@ impl<E: Engine> StoreDisk<E> {
             member_store_ids: members.into_iter().collect(),
             watermarks: with_watermarks.then(|| self.watermarks(&ident, &regions)).transpose()?,
             access: self.access()?,
+            other_stores: others.collect(),
+            workdir: self.workdir.display().to_string(),
         })
     }
 

@@ -93,6 +93,42 @@ impl Survey {
         refusal.map_or(Ok(survey), |status| Err(Error::unreached(status)))
     }
 
+    /// Asks the coordinator's addresses, and then those of all stores that the running stores know.
+    pub async fn discover(coordinator: &Coordinator) -> Result<Self, Error> {
+        let mut asked = coordinator.link.addresses();
+        let mut survey = Self::take(asked.clone(), &[], 0, coordinator).await?;
+        let cluster_id = survey.fences().map(|fence| fence.cluster_id).max().unwrap_or(0);
+        loop {
+            let addresses = survey.missing().into_iter().map(|store| store.address);
+            let new = BTreeSet::from_iter(addresses.filter(|address| asked.insert(address.clone())));
+            if new.is_empty() {
+                return Ok(survey);
+            }
+            let (found, _) = Self::ask(new, &[], cluster_id, coordinator).await?;
+            survey.running.extend(found.running);
+            survey.unreachable.extend(found.unreachable);
+        }
+    }
+
+    /// The fences of the running stores.
+    pub fn fences(&self) -> impl Iterator<Item = &Fence> {
+        self.running.values().filter_map(|store| store.inspection.fence.as_ref())
+    }
+
+    /// The stores that a running store knows, and that neither run nor were declared lost. An address may be empty.
+    pub fn missing(&self) -> Vec<FencedStore> {
+        let reports = || self.running.values().map(|store| &store.inspection);
+        let listed = reports().flat_map(|report| &report.other_stores).map(|store| (store.store_id, store.clone()));
+        let mut stores = Vec::from_iter(BTreeMap::from_iter(listed).into_values());
+        let placement = reports().filter_map(|report| report.placement.as_ref()?.region.as_ref());
+        add_stores(&mut stores, placement.flat_map(|region| &region.peers).map(|peer| peer.store_id));
+        add_stores(&mut stores, reports().flat_map(|report| report.member_store_ids.iter().copied()));
+        let is_known = |id: u64| self.running.contains_key(&id) || self.fences().any(|fence| is_lost(fence, id));
+        stores.retain(|store| !is_known(store.store_id));
+        stores.sort_by_key(|store| store.store_id);
+        stores
+    }
+
     /// As [`Self::take`], but a node that refuses this client is unidentified. Also returns the first such refusal.
     pub(super) async fn ask(
         mut addresses: BTreeSet<String>,

@@ -1,7 +1,8 @@
-//! `nokv recover apply`: reads the plan, and prints the steps and the result.
+//! `nokv recover apply`: reads or makes the plan, and prints the steps and the result.
 //! After a failure the outcome is undetermined, and the command is run again.
 
 use std::io::Write as _;
+use std::path::Path;
 
 use nokv_placement::recovery::Outcome;
 use nokv_proto::nokvpb::RecoveryStep;
@@ -29,11 +30,11 @@ fn step_text(step: &RecoveryStep) -> String {
     format!("region {} on store {}: {done}", step.region_id, step.store_id)
 }
 
-fn read_plan(args: &ApplyArgs) -> Result<Plan, Failure> {
+fn read_plan(path: &Path) -> Result<Plan, Failure> {
     let unreadable = |error: &dyn std::fmt::Display| {
-        Failure::error(format!("failed to read the plan {}: {error}", args.plan.display())).with_advice(PLAN_AGAIN)
+        Failure::error(format!("failed to read the plan {}: {error}", path.display())).with_advice(PLAN_AGAIN)
     };
-    let bytes = std::fs::read(&args.plan).map_err(|error| unreadable(&error))?;
+    let bytes = std::fs::read(path).map_err(|error| unreadable(&error))?;
     if matches!(bytes.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return Err(unreadable(&"it is encoded as UTF-16").with_advice(format!("save it as UTF-8, or {PLAN_AGAIN}")));
     }
@@ -42,7 +43,10 @@ fn read_plan(args: &ApplyArgs) -> Result<Plan, Failure> {
 }
 
 pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
-    let seen = read_plan(args)?;
+    let seen = match &args.plan {
+        Some(path) => read_plan(path)?,
+        None => args.cluster.coordinator()?.plan(&args.stores.lost, &args.stores.reassigned).await?.plan,
+    };
     let mut situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
     let number = situation.plan.recovery_number;
     if situation.is_healthy() {

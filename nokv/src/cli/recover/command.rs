@@ -21,9 +21,9 @@ pub(in crate::cli) struct RecoverArgs {
 
 #[derive(Debug, Subcommand)]
 enum RecoverCommand {
-    /// Show which running node has the most advanced placement log
+    /// Show which stores do not respond, and print the next command
     ///
-    /// Queries only the given nodes, and works without a placement leader.
+    /// Queries the given nodes and the stores that they know. Works without a placement leader.
     Status(ClusterArgs),
     /// Make a stopped node the only member of placement
     ///
@@ -34,7 +34,7 @@ enum RecoverCommand {
     ///
     /// Changes nothing. Every store must either be running or be named as lost.
     Plan(PlanArgs),
-    /// Execute a plan
+    /// Recover the regions that have lost their majority
     ///
     /// The lost stores are rejected for ever. An interrupted recovery continues when the command is run again.
     Apply(ApplyArgs),
@@ -71,7 +71,8 @@ pub(super) struct PlacementArgs {
     confirmation: Confirmation,
     #[command(flatten)]
     pub(super) consent: ConsentArgs,
-    /// Address of another surviving node, which the directory may not have recorded; may be repeated
+    /// Address of another surviving node, which the directory may not have recorded; may be repeated [default:
+    /// NOKV_ADDR, else none]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) addr: Vec<String>,
     /// Address of a lost store that now belongs to another program; may be repeated
@@ -98,13 +99,19 @@ pub(super) enum FutureTimestamps {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct PlanArgs {
+pub(super) struct LostArgs {
     /// Ids of the stores that are permanently lost [default: those of the recovery in progress]
     #[arg(long, value_name = "STORE", value_delimiter = ',')]
     pub(super) lost: Vec<u64>,
     /// Address of a lost store that now belongs to another program; may be repeated
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     pub(super) reassigned: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PlanArgs {
+    #[command(flatten)]
+    pub(super) stores: LostArgs,
     /// File to write the plan to
     #[arg(long, value_name = "FILE", default_value = "recovery-plan.json")]
     pub(super) out: PathBuf,
@@ -114,8 +121,11 @@ pub(super) struct PlanArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
-    /// File written by `nokv recover plan`
-    pub(super) plan: PathBuf,
+    /// File written by `nokv recover plan` [default: make a new plan]
+    #[arg(conflicts_with_all = ["lost", "reassigned"])]
+    pub(super) plan: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) stores: LostArgs,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]

@@ -7,11 +7,13 @@
 //! | `coordinator.rs` | the connection to the cluster, and its errors |
 //! | `placement.rs` | `status` and `placement` |
 //! | `plan.rs`, `apply.rs` | `plan` and its file; `apply` |
+//! | `next_command.rs` | the command that a step prints as the next step |
 //! | `rewound.rs` | `rewound` |
 
 mod apply;
 pub(super) mod command;
 mod coordinator;
+mod next_command;
 mod placement;
 mod plan;
 mod rewound;

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nokv_client::{PlacementLink, Timestamp};
-use nokv_proto::nokvpb::StoreInspection;
+use nokv_proto::nokvpb::{FencedStore, StoreInspection};
 use nokv_server::maintenance::placement::{Fenced, Stopped, have_majority, log_end, most_advanced};
 use nokv_server::maintenance::{Survey, stores_text};
 use serde_json::json;
 
 use super::command::{FutureTimestamps, PlacementArgs};
 use super::coordinator::coordinator;
+use super::next_command::{cluster_flags, list_flag, printed};
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::consent::Preview;
 use crate::cli::exit::{Answer, Exit, Failure};
@@ -24,8 +25,7 @@ use crate::node::recover_placement::PlacementRecovery;
 const AHEAD_MAX_MS: u64 = 3_600_000;
 
 pub(super) async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
-    let coordinator = args.coordinator()?;
-    let survey = Survey::take(coordinator.link.addresses(), &[], 0, &coordinator).await?;
+    let survey = Survey::discover(&args.coordinator()?).await?;
     let unreachable: String =
         survey.unreachable.iter().map(|(at, why)| format!("{at} is unreachable: {why}\n")).collect();
     let stores: Vec<StoreInspection> = survey.running.values().map(|it| it.inspection.clone()).collect();
@@ -43,25 +43,73 @@ pub(super) async fn status(args: &ClusterArgs) -> Result<Answer, Failure> {
             "store_id": id, "address": store.address, "recovery_number": number, "last_term": term, "last_index": index,
         }));
     }
-    let (best, has_majority) = (most_advanced(&stores).map(|it| it.store_id), have_majority(&stores));
+    let (best, has_majority, missing) = (most_advanced(&stores), have_majority(&stores), survey.missing());
+    let missing_ids = Vec::from_iter(missing.iter().map(|store| store.store_id));
     let verdict = match best {
-        _ if has_majority => "These stores are a majority of placement.\n\
-                              If regions have lost their majority, run `nokv recover plan --lost STORE,...`."
-            .to_owned(),
-        Some(best) => format!(
-            "These stores are not a majority of placement. Store {best} has the most advanced log.\n\
-             If no other node is left, stop store {best} and run `nokv recover placement` on its machine."
-        ),
-        None => "None of these stores has a replica of placement.\n\
-                 Name the other surviving nodes with --addr. If there are none, restore a backup."
-            .to_owned(),
+        _ if has_majority => "These stores are a majority of placement.".to_owned(),
+        Some(StoreInspection { store_id, .. }) => {
+            format!("These stores are not a majority of placement. Store {store_id} has the most advanced log.")
+        }
+        None => "None of these stores has a replica of placement.".to_owned(),
+    };
+    let advice = match best {
+        _ if has_majority => advice_on_regions(args, &survey, &missing_ids),
+        Some(best) => advice_on_placement(args, &survey, best, &missing_ids),
+        None => "Name the other surviving nodes with --addr. If there are none, restore a backup.".to_owned(),
     };
     let value = json!({
         "stores": values, "unreachable": survey.unreachable, "has_majority": has_majority,
-        "most_advanced_store_id": best,
+        "most_advanced_store_id": best.map(|store| store.store_id), "missing_store_ids": missing_ids,
     });
-    let answer = said(args.output.json, format!("{}{unreachable}{verdict}", table.render()), &value);
+    let missing: String = missing.iter().map(missing_line).collect();
+    let answer = said(args.output.json, format!("{}{unreachable}{verdict}\n{missing}{advice}", table.render()), &value);
     Ok(if best.is_some() { answer } else { answer.with_exit(Exit::Error) })
+}
+
+fn missing_line(FencedStore { store_id, address, .. }: &FencedStore) -> String {
+    let place = if address.is_empty() { ", whose address is unknown".to_owned() } else { format!(" at {address}") };
+    format!("not responding: store {store_id}{place}\n")
+}
+
+fn advice_on_regions(args: &ClusterArgs, survey: &Survey, missing: &[u64]) -> String {
+    let plan = printed("recover plan", [list_flag("--lost", missing), cluster_flags(args)].concat());
+    match survey.fences().map(|fence| fence.number).max().unwrap_or(0) {
+        _ if !missing.is_empty() => format!("If those stores are permanently lost, run {plan}."),
+        0 => "All known stores respond.".to_owned(),
+        number => format!("If recovery {number} is not complete, run {plan}."),
+    }
+}
+
+fn advice_on_placement(args: &ClusterArgs, survey: &Survey, best: &StoreInspection, missing: &[u64]) -> String {
+    let id = best.store_id;
+    // A node of release 0.4 does not report its directory.
+    let workdir = if best.workdir.is_empty() { "DIR" } else { best.workdir.as_str() };
+    // The flag is required, even if an interrupted run has declared all stores lost.
+    let declared = survey.fences().flat_map(|fence| &fence.lost).map(|store| store.store_id);
+    let lost = if missing.is_empty() { Vec::from_iter(BTreeSet::from_iter(declared)) } else { missing.to_vec() };
+    let others = survey.running.values().filter(|store| store.inspection.store_id != id);
+    let words = [
+        list_flag("--workdir", [workdir]),
+        list_flag("--lost", lost),
+        vec!["--lost-are-off".to_owned()],
+        list_flag("--addr", others.map(|store| &store.address)),
+        args.find.tls.flags(),
+    ];
+    format!(
+        "If no other node is left, power off the lost machines, stop store {id}, and run this on its machine:\n{}",
+        printed("recover placement", words.concat())
+    )
+}
+
+/// The nodes to ask beside those that the directory has recorded, and those of them that must respond.
+/// `NOKV_ADDR` may also list the lost nodes.
+fn named_nodes(args: &PlacementArgs, own: Option<&String>) -> Result<(PlacementLink, BTreeSet<String>), Failure> {
+    let variable = std::env::var("NOKV_ADDR").ok().filter(|_| args.addr.is_empty()).unwrap_or_default();
+    let listed = variable.split(',').filter(|address| !address.trim().is_empty()).map(str::to_owned);
+    let link = PlacementLink::new(args.addr.iter().cloned().chain(listed));
+    let mut required = PlacementLink::new(args.addr.clone()).addresses();
+    required.retain(|address| Some(address) != own);
+    Ok((link.with_tls(args.tls.load().map_err(Failure::usage)?), required))
 }
 
 /// Any writer can commit or roll back at a timestamp of its choice, and placement's timestamps never go back.
@@ -97,7 +145,6 @@ fn check_addresses(planned: Fenced, of_others: &BTreeSet<String>) -> Result<Fenc
 
 pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::error(format!("{}: {error}", args.workdir.display()));
-    let tls = args.tls.load().map_err(Failure::usage)?;
     let directory = PlacementRecovery::open(&args.workdir).map_err(|error| failed(&error))?;
     let stopped = Stopped {
         me: directory.disk.inspect(false).map_err(|error| failed(&error))?,
@@ -107,9 +154,9 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
         is_rewriting: directory.fence.is_rewriting_placement(),
     };
     let id = stopped.me.store_id;
-    let coordinator = coordinator(PlacementLink::new(args.addr.clone()).with_tls(tls), Duration::ZERO);
-    let mut of_others = coordinator.link.addresses();
-    of_others.retain(|address| !stopped.stores.iter().any(|it| it.store_id == id && it.address == *address));
+    let own_address = stopped.stores.iter().find(|store| store.store_id == id).map(|store| &store.address);
+    let (link, of_others) = named_nodes(args, own_address)?;
+    let coordinator = coordinator(link, Duration::ZERO);
     let plan = async || {
         check_addresses(coordinator.plan_fence(stopped.clone(), &args.lost, &args.reassigned).await?, &of_others)
     };
@@ -147,11 +194,12 @@ pub(super) async fn run(args: &PlacementArgs) -> Result<Answer, Failure> {
         "timestamp_bound_ms": state.timestamp_bound_ms(), "safe_point": state.safe_point(),
         "unreachable": survey.unreachable, "surviving_store_ids": kept,
     });
+    let apply = printed("recover apply --lost-are-off", [list_flag("--addr", own_address), args.tls.flags()].concat());
     let text = format!(
         "{losses}recovery {number}: store {id} is the only member of placement; lost: {}\n\
          kept: {}\n\
          timestamps continue after {}, ids at {}\n\
-         Start this node, then run `nokv recover plan`.",
+         Start this node, then run {apply}. Add --dry-run to see what would be lost.",
         stores_text(lost),
         stores_text(kept),
         date_of(Timestamp::compose(state.timestamp_bound_ms(), 0).0),

@@ -8,6 +8,7 @@ use nokv_server::maintenance::{Plan, stores_text};
 use nokv_topology::KeyText;
 
 use super::command::PlanArgs;
+use super::next_command::{cluster_flags, printed};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::table::Table;
 
@@ -56,16 +57,18 @@ fn plan_text(plan: &Plan) -> String {
 }
 
 pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
-    let situation = args.cluster.coordinator()?.plan(&args.lost, &args.reassigned).await?;
+    let situation = args.cluster.coordinator()?.plan(&args.stores.lost, &args.stores.reassigned).await?;
     let (plan, path) = (situation.plan, args.out.display());
     let value = serde_json::to_value(&plan).map_err(|error| Failure::error(error.to_string()))?;
     let written = std::fs::write(&args.out, format!("{value:#}\n"));
     written.map_err(|error| Failure::error(format!("failed to write {path}: {error}")))?;
-    let accept = if plan.lost_ranges.is_empty() { "" } else { " --accept-loss" };
+    let accept = (!plan.lost_ranges.is_empty()).then(|| "--accept-loss".to_owned());
+    let words = [path.to_string(), "--lost-are-off".to_owned()].into_iter().chain(accept);
+    let apply = printed("recover apply", words.chain(cluster_flags(&args.cluster)));
     let leaderless: String = situation.leaderless.iter().map(|id| format!("region {id} elects no leader\n")).collect();
     let text = format!(
         "{}{}{leaderless}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
-         To continue, run `nokv recover apply {path} --lost-are-off{accept}`.",
+         To continue, run {apply}.",
         situation.losses,
         plan_text(&plan)
     );

@@ -18,7 +18,7 @@ use crate::site::{POLL, Side, Site};
 pub enum Mode {
     /// Once it is durable in the primary.
     Asynchronous,
-    /// Once it is durable in the standby too.
+    /// Once it is durable in the standby too. This mode is experimental.
     SemiSynchronous {
         /// After this time it fails with [`nokv_client::ErrorCode::Unconfirmed`]. From 1 ms to [`Mode::TIMEOUT_MAX`].
         timeout: Duration,

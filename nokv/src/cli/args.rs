@@ -153,7 +153,7 @@ pub(super) enum Command {
     Recover(Box<RecoverArgs>),
     /// Replicate to a standby cluster, switch over, or fail over
     Replication(Box<ReplicationArgs>),
-    /// Replicate a space between two clusters that both accept writes
+    /// Replicate a space between two clusters that both accept writes (experimental)
     TwoWay(Box<TwoWayArgs>),
     /// Check a cluster and its machines, and suggest remedies
     ///

@@ -239,3 +239,11 @@ fn a_mounted_secret_serves_nodes_gateways_and_commands() {
     assert!(finish(get.env("NOKV_CERTS_DIR", secret)).2.contains("are both set"));
     assert_eq!(finish(get.env("NOKV_KEY_PATH", "missing").args(["--certs-dir", secret])).1, "v\n");
 }
+
+#[test]
+fn the_help_labels_the_experimental_features() {
+    for (line, expected) in [("two-way", true), ("replication mode", true), ("replication start", false)] {
+        let (code, help, _) = run(&words(&format!("{line} --help")));
+        assert_eq!((code, help.contains("experimental")), (0, expected), "{line}: {help}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Two-way replication of a space: both clusters accept writes, and each key converges.
+//! Two-way replication of a space: both clusters accept writes, and each key converges. It is experimental.
 //!
 //! ```text
 //!   feed of the first ──▶ keys that have changed ◀── feed of the second

@@ -43,6 +43,7 @@ enum ReplicationCommand {
     /// Set whether commits on the primary wait for the standby
     ///
     /// With semi-sync, no acknowledged commit is lost in a failover, and commits fail while the standby is unreachable.
+    /// The semi-sync mode is experimental.
     Mode(ModeArgs),
     /// Make the standby at --peer-addr the primary, and the primary at --addr its standby, without data loss
     ///

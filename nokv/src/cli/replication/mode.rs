@@ -30,7 +30,7 @@ enum ModeName {
     /// Once it is durable in the primary
     #[value(alias = "asynchronous")]
     Async,
-    /// Once it is durable in the standby too
+    /// Once it is durable in the standby too (experimental)
     #[value(alias = "semi-synchronous")]
     SemiSync,
 }

@@ -30,7 +30,7 @@ pub(crate) struct TwoWayArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum TwoWayCommand {
-    /// Create a two-way space in both clusters
+    /// Create a two-way space in both clusters (experimental)
     ///
     /// Succeeds if it already exists in both with the same sharding. If the command is interrupted, run it again.
     Create {

@@ -248,6 +248,32 @@ fn the_recovery_of_placement_asks_the_nodes_in_nokv_addr() {
 }
 
 #[test]
+fn the_plan_names_a_log_backup_that_has_more_than_the_survivor() {
+    let location = tempfile::TempDir::new().unwrap();
+    let mut cluster = start(&["--backup-location", &format!("file://{}", location.path().display())]);
+    put(&cluster, "early", "1");
+    try_run(&cluster, 3, "backup log start --flush-interval 1s").unwrap();
+    try_run(&cluster, 2, "backup create").unwrap();
+    until_replicated(&cluster);
+    cluster.kill(3);
+    let late = until("a write", || try_run(&cluster, 1, "put late 1"))["commit_ts"].as_u64();
+    let log_end = || try_run(&cluster, 2, "backup list").ok()?["windows"][0]["to"].as_u64();
+    until("the log has the write", || log_end() >= late);
+    (1..=2).for_each(|store| cluster.kill(store));
+    recover_placement(&cluster, 3, "--lost 1,2 --lost-are-off").unwrap();
+    cluster.start(3);
+
+    let file = cluster.path("plan.json").display().to_string();
+    for words in [&["recover", "plan", "--out", &file][..], &["recover", "apply", "--dry-run"][..]] {
+        until("the comparison", || {
+            let (_, out, said) = cluster.run(2, words);
+            let to = out.split(" --to ").nth(1).and_then(|rest| rest.split('`').next()?.parse::<u64>().ok());
+            if to >= late && out.contains("only in the log backup") { Ok(()) } else { Err(out + &said) }
+        });
+    }
+}
+
+#[test]
 fn reads_from_before_a_restore_or_a_range_deletion_stay_refused() {
     let (backups, runtime) = (tempfile::TempDir::new().unwrap(), Runtime::new().unwrap());
     let mut cluster = start(&["--backup-location", &format!("file://{}", backups.path().display())]);

@@ -10,10 +10,12 @@ use nokv_proto::nokvpb::recovery_step::Action;
 use nokv_server::maintenance::{Calls, PLAN_AGAIN, Plan, stores_text};
 use serde_json::json;
 
+use super::backups;
 use super::command::ApplyArgs;
 use super::plan::region_text;
 use crate::cli::cluster::placement_calls::said;
-use crate::cli::exit::{Answer, Exit, Failure};
+use crate::cli::consent::Preview;
+use crate::cli::exit::{Answer, Exit, Failure, note};
 use crate::cli::moment::date_of;
 use crate::cli::signals::interruption;
 use crate::cli::table::Table;
@@ -59,11 +61,15 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         let preview = args.cluster.placement()?.preview(action).await?;
         let preview =
             preview.item("regions to recover", regions.len()).item("ranges to create empty", lost_ranges.len());
+        let comparison = backups::compare(&args.cluster, &situation).await?;
+        let preview = comparison.iter().fold(preview, Preview::line).field("backups", comparison);
         if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
             return Ok(answer);
         }
         // A lost store may have returned while the question was open.
         situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
+    } else if args.plan.is_none() {
+        backups::compare(&args.cluster, &situation).await?.iter().for_each(|line| note(line));
     }
     let signal = interruption()?;
     let say = |line: String| {

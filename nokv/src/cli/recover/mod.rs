@@ -7,10 +7,12 @@
 //! | `coordinator.rs` | the connection to the cluster, and its errors |
 //! | `placement.rs` | `status` and `placement` |
 //! | `plan.rs`, `apply.rs` | `plan` and its file; `apply` |
+//! | `backups.rs` | the comparison of the survivors with the backups |
 //! | `next_command.rs` | the command that a step prints as the next step |
 //! | `rewound.rs` | `rewound` |
 
 mod apply;
+mod backups;
 pub(super) mod command;
 mod coordinator;
 mod next_command;

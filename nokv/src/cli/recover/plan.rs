@@ -7,6 +7,7 @@ use nokv_proto::nokvpb::RecoveryRange;
 use nokv_server::maintenance::{Plan, stores_text};
 use nokv_topology::KeyText;
 
+use super::backups;
 use super::command::PlanArgs;
 use super::next_command::{cluster_flags, printed};
 use crate::cli::exit::{Answer, Failure};
@@ -58,6 +59,7 @@ fn plan_text(plan: &Plan) -> String {
 
 pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
     let situation = args.cluster.coordinator()?.plan(&args.stores.lost, &args.stores.reassigned).await?;
+    let comparison = backups::compare(&args.cluster, &situation).await?;
     let (plan, path) = (situation.plan, args.out.display());
     let value = serde_json::to_value(&plan).map_err(|error| Failure::error(error.to_string()))?;
     let written = std::fs::write(&args.out, format!("{value:#}\n"));
@@ -66,12 +68,14 @@ pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
     let words = [path.to_string(), "--lost-are-off".to_owned()].into_iter().chain(accept);
     let apply = printed("recover apply", words.chain(cluster_flags(&args.cluster)));
     let leaderless: String = situation.leaderless.iter().map(|id| format!("region {id} elects no leader\n")).collect();
+    let compared: String = comparison.iter().map(|line| format!("{line}\n")).collect();
     let text = format!(
-        "{}{}{leaderless}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
+        "{}{}{leaderless}{compared}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
          To continue, run {apply}.",
         situation.losses,
         plan_text(&plan)
     );
     // The JSON is a plan file, which may have no other fields.
-    Ok(Answer::ok(if args.cluster.output.json { format!("{value}\n") } else { text + "\n" }))
+    let is_json = args.cluster.output.json;
+    Ok(if is_json { Answer::ok(format!("{value}\n")).with_notes(comparison) } else { Answer::ok(text + "\n") })
 }

@@ -5,10 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use nokv_backup::{Chain, DataFile, EncryptionKey, Manifest, MemoryTarget, Record, StoppedLog, Storage, seal, unseal};
+use nokv_backup::{
+    Chain, Claimant, DataFile, EncryptionKey, Manifest, MemoryTarget, Record, StoppedLog, Storage, seal, unseal,
+};
 
 const SEGMENT: &str = "log/7/segments/00000000000000000040-00000000000000000050-19-breaks";
 const MARKER: &str = "log/7/markers/task-18";
+const CLAIM: &str = "owners/0-7-1-7-0-0-1";
 
 /// A whole file, the payload of a data file, or that of a manifest.
 pub fn files(input: &[u8]) {
@@ -42,7 +45,7 @@ pub fn examples() -> Vec<Vec<u8>> {
     encoded.into_iter().flatten().chain([data.payload().to_vec(), manifest.to_vec()]).collect()
 }
 
-/// The payload of a log's segment and marker, and the names of others, for everything that reads a log.
+/// The payload of a log's segment and marker, the content of a claim, and the names of other such files.
 pub fn log(input: &[u8]) {
     let target = MemoryTarget::default();
     target.set_file(SEGMENT, seal(SEGMENT, input, None).ok().map(Into::into));
@@ -50,8 +53,14 @@ pub fn log(input: &[u8]) {
     for folder in ["segments", "markers"] {
         target.set_file(&format!("log/7/{folder}/{}", String::from_utf8_lossy(input)), Some(input.to_vec().into()));
     }
+    for claim in [CLAIM.to_owned(), format!("owners/{}", String::from_utf8_lossy(input))] {
+        target.set_file(&claim, Some(input.to_vec().into()));
+    }
     let storage = Storage::new(Arc::new(target.clone()), None);
     let read = pin!(async {
+        if let Ok(owners) = storage.owners().await {
+            let _ = storage.claim_for(&owners, &Claimant { cluster_id: 7, ..Claimant::default() }).await;
+        }
         let _ = storage.log_plan(7, 40, 50).await;
         let _ = storage.log_end(7, 0).await;
         let _ = storage.advance_log(7, 18, 50).await;
@@ -72,6 +81,6 @@ pub fn log_examples() -> Vec<Vec<u8>> {
     );
     let marker = include_bytes!("../../server/backup/testdata/0.3/log/7/markers/task-18");
     let payloads = [unseal(SEGMENT, segment, None), unseal(MARKER, marker, None)];
-    let names = ["55-60-19-breaks", "task-20", "floor-45"].map(Vec::from);
+    let names = ["55-60-19-breaks", "task-20", "floor-45", "0-8-2-8-0-0-1-7"].map(Vec::from);
     payloads.into_iter().map(|payload| payload.expect("the sample is intact")).chain(names).collect()
 }

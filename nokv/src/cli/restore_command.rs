@@ -25,7 +25,7 @@ use super::cluster::placement_calls::said;
 use super::connect::block_on;
 use super::consent::{ConsentArgs, Preview};
 use super::data::write_command::definite;
-use super::exit::{Answer, Exit, Failure};
+use super::exit::{Answer, Exit, Failure, note};
 use super::find_args::unreached;
 use super::job_command::{self, NOT_PAUSED};
 use super::moment::{Moment, date_of};
@@ -42,8 +42,6 @@ const ABORTED: &str = "the restored keys were removed; run the restore again to 
 const RECOVERED: &str = "the cluster was recovered during the restore, so keys may be missing";
 const NO_PREVIEW: &str = "release 0.3 has no preview; to restore without one, use --yes, and neither --dry-run nor \
                           --history";
-const NO_BACKUPS: &str = "the backup schedule and the log backup are not restored; start them in a location of this \
-                          cluster's own with `nokv backup schedule set` and `nokv backup log start`";
 /// The year 2001. A smaller number is probably Unix time, which is easily mistaken for a timestamp.
 const TIMESTAMP_MS_MIN: u64 = 1_000_000_000_000;
 
@@ -52,17 +50,18 @@ const TIMESTAMP_MS_MIN: u64 = 1_000_000_000_000;
 #[command(group(ArgGroup::new("other").args(["resume", "abort", "status"])
     .conflicts_with_all(["part", "location", "backup", "history", "to", "skip_users"])))]
 pub(super) struct RestoreArgs {
-    /// Backup location, file:///DIR or s3://BUCKET/PREFIX [default: the nodes' first --backup-location]
+    /// Backup location: an absolute path or s3://BUCKET/PREFIX [default: the cluster's location, or the nodes' first
+    /// --backup-location]
     #[arg(value_name = "URL")]
     location: Option<String>,
     /// Id of the backup [default: the newest one that is not after --to]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     backup: Option<u64>,
-    /// History to restore from, if the location has several; see `nokv backup list`
-    #[arg(long, value_name = "ID", conflicts_with = "backup", value_parser = clap::value_parser!(u64).range(1..))]
-    history: Option<u64>,
+    /// History to restore from, as `nokv backup list` or `nokv cluster status` shows it [default: the newest]
+    #[arg(long, value_name = "ID", conflicts_with = "backup", value_parser = parse_history)]
+    history: Option<HistoryId>,
     /// Point in time to restore with the log backup: a timestamp, a date (UTC unless it names a zone), an age such as
-    /// 10m, or "latest"
+    /// 10m, or "latest" [default: latest in a location of `nokv backup enable`, otherwise the time of the backup]
     #[arg(long, value_name = "MOMENT", value_parser = Moment::parse_time)]
     to: Option<Moment>,
     /// Restore only the transactional keys with this prefix
@@ -98,27 +97,35 @@ pub(super) struct RestoreArgs {
     pub(super) cluster: ClusterArgs,
 }
 
+/// A value of `--history`. A list of backups shows a decimal id, and the cluster's status a hexadecimal generation.
+#[derive(Clone, Copy, Debug, Default)]
+struct HistoryId {
+    id: u64,
+    generation: u64,
+}
+
+fn parse_history(text: &str) -> Result<HistoryId, String> {
+    let generation = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+    let id = text.parse::<u64>().ok().or(generation).filter(|&id| id != 0);
+    let id = id.ok_or("expected an id from `nokv backup list` or `nokv cluster status`")?;
+    Ok(HistoryId { id, generation: generation.unwrap_or(0) })
+}
+
 pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
     let (action, previewed) = match (args.resume, args.abort) {
         (true, _) => (Action::Resume, Action::PreviewResume),
         (_, true) => (Action::Abort, Action::PreviewAbort),
         _ => (Action::Start, Action::PreviewStart),
     };
-    let mut request = RestoreRequest {
-        action: action.into(),
-        source: Some(args.source()?),
-        history: args.history.unwrap_or(0),
-        read_files: args.consent.dry_run,
-        to_is_second: matches!(args.to, Some(Moment::Date(ms)) if ms.is_multiple_of(1_000)),
-        ..RestoreRequest::default()
-    };
+    let mut request = args.request(action)?;
     let (request_id, timeout) = (rand::random::<u64>() | 1, args.cluster.stores.timeout);
     // A leader of release 0.3 would ignore the history, but refuses a preview.
-    if (args.consent.shows_preview() || args.history.is_some()) && !args.status {
+    let has_preview = (args.consent.shows_preview() || args.history.is_some()) && !args.status;
+    if has_preview {
         let (job, leader) = block_on(async {
             let (placement, action) = (args.cluster.placement()?, previewed.into());
-            let job =
-                follow(placement.link(), RestoreRequest { action, ..request.clone() }, request_id, timeout).await?;
+            let job = follow(placement.link(), RestoreRequest { action, ..request.clone() }, request_id, timeout, true)
+                .await?;
             Ok::<_, Failure>((job, placement.link().leader().await.map_err(|status| unreached(&status))?))
         })??;
         if let Some(answer) = args.consent.confirm(&preview(&job, args.abort, &leader), args.cluster.output.json)? {
@@ -137,7 +144,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Answer, Failure> {
         }
         let interrupted = interruption()?;
         tokio::select! {
-            job = follow(placement.link(), request, request_id, timeout) => job,
+            job = follow(placement.link(), request, request_id, timeout, !has_preview) => job,
             _ = interrupted => {
                 let text = match job_command::pause(&args.cluster, request_id).await {
                     Some(_) => "interrupted".to_owned(),
@@ -201,10 +208,31 @@ fn answer(args: &RestoreArgs, job: &RestoreJob) -> Answer {
     });
     let answer = said(args.cluster.output.json, describe(job), &value);
     let is_whole = job.phase() == Phase::Done && job.mappings.iter().any(|mapping| mapping.to.is_empty());
-    if is_whole && !args.status { answer.with_note(NO_BACKUPS.to_owned()) } else { answer }
+    if !is_whole || args.status {
+        return answer;
+    }
+    answer.with_note(format!(
+        "backups are not enabled by a restore; if this cluster replaces the old cluster, run `nokv backup enable {} \
+         --keep 7d --take-over`",
+        job.location
+    ))
 }
 
 impl RestoreArgs {
+    fn request(&self, action: Action) -> Result<RestoreRequest, Failure> {
+        let HistoryId { id: history, generation } = self.history.unwrap_or_default();
+        Ok(RestoreRequest {
+            action: action.into(),
+            source: Some(self.source()?),
+            history,
+            generation,
+            read_files: self.consent.dry_run,
+            to_is_date: matches!(self.to, Some(Moment::Date(_))),
+            to_is_second: matches!(self.to, Some(Moment::Date(ms)) if ms.is_multiple_of(1_000)),
+            ..RestoreRequest::default()
+        })
+    }
+
     fn source(&self) -> Result<RestoreSource, Failure> {
         let named = [(Scope::Space, &self.space), (Scope::Bucket, &self.bucket), (Scope::Keyspace, &self.keyspace)];
         let named = named.into_iter().find_map(|(scope, name)| Some((scope, name.clone()?.into_bytes())));
@@ -264,6 +292,7 @@ async fn follow(
     request: RestoreRequest,
     request_id: u64,
     timeout: Duration,
+    shows_notes: bool,
 ) -> Result<RestoreJob, Failure> {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes}/{total_bytes}, {eta} left");
     let bar = ProgressBar::new(0).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
@@ -273,7 +302,9 @@ async fn follow(
     let status = loop {
         let request = RestoreRequest { id: job.id.max(request.id), ..request.clone() };
         let result = call(link, request, request_id, &in_doubt, |new| {
-            if new != job {
+            new.notes.iter().filter(|_| shows_notes).for_each(|text| bar.suspend(|| note(text)));
+            let has_only_notes = new.id == 0 && new.preview.is_none() && !new.notes.is_empty();
+            if new != job && !has_only_notes {
                 bar.set_message(if new.id == 0 { "checking" } else { state(&new) });
                 bar.set_length(new.bytes);
                 bar.set_position(new.bytes_done);

@@ -25,8 +25,8 @@ pub struct BackupKeyArgs {
 /// The backup flags of a node.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct BackupArgs {
-    /// Allow backups at or below this URL: file:///DIR (mounted on all nodes) or s3://BUCKET/PREFIX. May be
-    /// repeated; the first is the default
+    /// Allow backups only at or below this location: a directory that is mounted on all nodes, or s3://BUCKET/PREFIX.
+    /// May be repeated; the first is the default until `nokv backup enable` is run
     #[arg(long, value_name = "URL")]
     pub backup_location: Vec<String>,
     /// Limit the data that this node reads for backups, and separately for the log backup, in MiB per second; 0 = no
@@ -45,7 +45,7 @@ fn parse_file<T>(flag: &str, path: &Path, parse: fn(&str) -> Result<T>) -> Resul
 }
 
 impl BackupKeyArgs {
-    /// Allows `urls`. Nothing is contacted yet.
+    /// Allows `urls`, or without any the locations that the cluster chooses. Nothing is contacted yet.
     ///
     /// # Errors
     /// If a URL or a file is invalid, or S3 credentials are missing.
@@ -56,6 +56,9 @@ impl BackupKeyArgs {
         };
         s3.instance_credentials = self.s3_instance_credentials;
         let key = self.backup_key_file.as_ref().map(|path| parse_file("--backup-key-file", path, EncryptionKey::parse));
+        if urls.is_empty() {
+            return Ok(Locations::unrestricted(move |location: &Location| location.target(&s3), key.transpose()?));
+        }
         let open =
             |url: &String| url.parse().and_then(|location: Location| Ok((location.clone(), location.target(&s3)?)));
         Ok(Locations::new(urls.iter().map(open).collect::<Result<_>>()?, key.transpose()?))

@@ -38,6 +38,10 @@ fn ids_and_timestamps_come_as_strings_that_commands_accept() {
     for command in ["verify", "delete --cascade --with-log --dry-run", "delete --cascade --with-log"] {
         ask(&format!("backup {command} {}", backup["id_str"].as_str().unwrap()));
     }
+    let enable = format!("backup enable {} --keep 1d --flush-interval 1s", backups.path().display());
+    for line in [format!("{enable} --dry-run").as_str(), enable.as_str(), "backup disable"] {
+        ask(line);
+    }
     node.stop();
     let (_, out, error) = run(&["db", "stats", "--json", "--workdir", data.path().to_str().unwrap()]);
     assert!(out.contains("cluster_str") && rounded_fields(&out).is_empty(), "{out} {error}");

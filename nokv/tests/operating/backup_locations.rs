@@ -182,7 +182,8 @@ fn a_backup_with_damaged_content_replaces_no_other_and_is_no_parent() {
 fn a_store_that_leads_nothing_must_reach_the_location_too() {
     let dir = TempDir::new().unwrap();
     let first = start(dir.path(), "first");
-    let _joined = Node::start(&dir.path().join("joined"), &["--join", &first.address]);
+    let other = format!("file://{}/other", dir.path().display());
+    let _joined = Node::start(&dir.path().join("joined"), &["--join", &first.address, "--backup-location", &other]);
     WRITERS.into_iter().for_each(|line| refused(&first, line, "is not allowed"));
     assert_eq!(json(&first, "backup list")["owner"], Value::Null);
 }

@@ -22,7 +22,9 @@ async fn only_an_administrator_makes_backups() {
     cluster.does("ann", "keyspace create shop");
     cluster.enable();
     cluster.does("ann", "cluster upgrade finish");
-    for command in ["create", "list", "verify", "delete 1", "schedule set --every 1h --keep 1d", "schedule remove"] {
+    let enable = format!("enable {location} --keep 1d");
+    let commands = ["create", "list", "verify", "delete 1", "schedule set --every 1h --keep 1d", "schedule remove"];
+    for command in commands.into_iter().chain([enable.as_str(), "status", "disable"]) {
         let said = cluster.refuses("bob", &format!("backup {command}"));
         assert!(said.contains("admin"), "{said}");
     }

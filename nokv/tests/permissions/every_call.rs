@@ -75,6 +75,7 @@ const ROWS: &[(&str, Effect, &str)] = &[
     ("nokvpb.EventLog", Keeps, "ListEvents RecordEvent"),
     ("nokvpb.Backup", Keeps, "CreateBackup ListBackups VerifyBackup DeleteBackup GetBackupSchedule"),
     ("nokvpb.Backup", Keeps, "SetBackupSchedule ExportRange"),
+    ("nokvpb.BackupPolicy", Keeps, "GetBackupStatus PreviewBackupSchedule"),
     ("nokvpb.LogExport", Keeps, "ExportLog"),
     ("nokvpb.ChangeFeed", Watches, "Subscribe"),
     ("nokvpb.StoreFeed", Watches, "Follow"),

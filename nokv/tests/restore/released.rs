@@ -23,7 +23,7 @@ fn the_location_of_release_0_3_is_restored_and_adopted() {
     assert!(["shop", "restored-2"].iter().all(|name| shows("keyspace list").contains(name)));
     assert!(shows("auth export").contains("app"));
 
-    refuses(&node, "backup create", "--take-over");
+    refuses(&node, &format!("backup delete {}", does(&node, "backup list")["backups"][1]["id"]), "--take-over");
     does(&node, "backup log start --flush-interval 1s --take-over");
     refuses(&node, "restore --prefix apple --as any --to latest", &format!("use --history {history}"));
     let own = does(&node, "backup create")["id"].clone();

@@ -37,6 +37,9 @@ impl State {
         batch: &mut WriteBatch,
     ) -> Result<Reply, Refusal> {
         self.cluster_version().require(Feature::Backup)?;
+        if schedule.as_ref().is_some_and(|it| it.is_policy) {
+            self.cluster_version().require(Feature::BackupPolicy)?;
+        }
         schedule.iter().try_for_each(Self::check_backup_schedule)?;
         Records(batch).backup_schedule(schedule.as_ref());
         self.backup_schedule = schedule;

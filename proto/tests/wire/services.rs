@@ -48,6 +48,7 @@ fn released_services_gain_no_calls() {
         ("nokv.gateway.v1.Transactions", 3),
         ("nokvpb.Admin", 7),
         ("nokvpb.Backup", 7),
+        ("nokvpb.BackupPolicy", 2),
         ("nokvpb.ChangeFeed", 1),
         ("nokvpb.ClusterSettings", 2),
         ("nokvpb.Confirmation", 1),

@@ -26,6 +26,16 @@ impl Deletion {
         self.catalog.intact().into_iter().filter(|entry| !doomed.contains(&entry.id)).collect()
     }
 
+    /// The remaining backups that need no log to restore a moment after `cutoff`. They are older than the backup that
+    /// was verified in place of those in `ids`. Such a backup is manual, or the parent of a manual backup.
+    pub fn superseded(&self, cutoff: u64) -> Vec<u64> {
+        let Some((_, last, kept)) = self.neighbours() else { return Vec::new() };
+        let is_whole = |it: &&Entry| matches!(it.state, State::Complete(it) if !it.overlapped);
+        let base = kept.iter().find(|it| it.id > last.id).filter(is_whole).filter(|it| it.id <= cutoff);
+        let base = base.map_or(0, |it| it.id);
+        kept.iter().filter(is_whole).map(|it| it.id).filter(|&id| id < base).collect()
+    }
+
     /// The oldest and the newest complete backup in `ids`, and the intact ones of their history that remain.
     fn neighbours(&self) -> Option<(&Entry, &Entry, Vec<Entry>)> {
         let is_doomed = |it: &&Entry| matches!(it.state, State::Complete(_)) && self.ids.contains(&it.id);
@@ -359,8 +369,15 @@ impl Storage {
 
     /// Deletes the next backup of `deletion`.
     #[doc(hidden)]
-    pub async fn delete_planned(&self, Deletion { ids, catalog }: &Deletion, id: u64) -> Result<()> {
-        let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));
+    pub async fn delete_planned(&self, deletion: &Deletion, id: u64) -> Result<()> {
+        self.begin_deletion(deletion, id).await?;
+        self.finish_deletion(id).await
+    }
+
+    /// The first step of [`Storage::delete_planned`], after which nothing can use the backup.
+    #[doc(hidden)]
+    pub async fn begin_deletion(&self, Deletion { ids, catalog }: &Deletion, id: u64) -> Result<()> {
+        let marker = deleting_name(id);
         if ids.last() == Some(&id) {
             self.forget_cancelled(id, &catalog.entries).await?;
         }
@@ -373,6 +390,13 @@ impl Storage {
             // Without the marker, an interruption leaves a backup that is listed as damaged.
             self.mark(&marker).await?;
         }
+        Ok(())
+    }
+
+    /// The second step, which takes longer.
+    #[doc(hidden)]
+    pub async fn finish_deletion(&self, id: u64) -> Result<()> {
+        let (folder, marker) = (format!("{BACKUPS}/{id}"), deleting_name(id));
         self.delete_files(&run_folder(id), |_| false).await?;
         self.delete_files(&format!("{folder}/data"), |_| false).await?;
         self.delete_files(&folder, |name| name == marker).await?;

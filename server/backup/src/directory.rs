@@ -19,6 +19,8 @@ use crate::{Error, Listing, Result, Target};
 const TEMPORARY: &str = ".tmp";
 /// Begins the name that NFS gives to a deleted file while it is open.
 const DELETED_ON_NFS: &str = ".nfs";
+/// Every data directory has this file.
+const DATA_MARKER: &str = "NOKV";
 /// The mode bits of a shared folder: set-group-ID, and all rights for the group.
 const SHARED: u32 = 0o2070;
 /// A file is read and written in pieces of this size, and written with a pause between them.
@@ -44,7 +46,15 @@ impl DirectoryTarget {
         name: &str,
         operation: impl FnOnce(&Path, &Path, Progress<'_>) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (root, path) = (self.0.clone(), self.0.join(check_name(name)?));
+        self.call_unchecked(check_name(name)?, operation).await
+    }
+
+    async fn call_unchecked<T: Send + 'static>(
+        &self,
+        name: &str,
+        operation: impl FnOnce(&Path, &Path, Progress<'_>) -> io::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (root, path) = (self.0.clone(), self.0.join(name));
         let result =
             self.1.run(name, move |progress| operation(&root, &path, progress).map_err(|it| explain(it, &path)));
         result.await.map_err(|error| match error.kind() {
@@ -176,6 +186,14 @@ fn mount(folder: &Path) -> io::Result<Option<String>> {
     Ok(top)
 }
 
+fn objection(root: &Path) -> io::Result<Option<&'static str>> {
+    let Some(root) = if_found(fs::canonicalize(root))? else {
+        return Ok(Some("does not exist; create the directory, and mount it on every node"));
+    };
+    let is_data = root.ancestors().any(|folder| folder.join(DATA_MARKER).is_file());
+    Ok(is_data.then_some("is inside a data directory; choose a directory on other storage"))
+}
+
 fn list(folder: &Path, progress: Progress<'_>) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for entry in if_found(fs::read_dir(folder))?.into_iter().flatten() {
@@ -231,7 +249,14 @@ impl Target for DirectoryTarget {
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
-        Box::pin(self.call(folder, |_, path, progress| list(path, progress)))
+        Box::pin(async move {
+            let name = if folder.is_empty() { "." } else { check_name(folder)? };
+            self.call_unchecked(name, |_, path, progress| list(path, progress)).await
+        })
+    }
+
+    fn objection(&self) -> BoxFuture<'_, Result<Option<&'static str>>> {
+        Box::pin(self.call_unchecked(".", |root, _, _| objection(root)))
     }
 
     fn mount<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Option<String>>> {

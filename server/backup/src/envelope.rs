@@ -55,6 +55,21 @@ impl EncryptionKey {
         let digest = ring::digest::digest(&ring::digest::SHA256, &[b"NoKV backup key id", &bytes[..]].concat());
         Ok(Self { cipher: Arc::new(cipher), id: *digest.as_ref().first_chunk().ok_or_else(invalid)? })
     }
+
+    /// Identifies the key without revealing it.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> String {
+        hex(self.id)
+    }
+}
+
+fn hex(id: [u8; 8]) -> String {
+    format!("{:016x}", u64::from_be_bytes(id))
+}
+
+/// The fingerprint of the key with which `file` is encrypted.
+pub(crate) fn fingerprint(file: &[u8]) -> Option<String> {
+    file.get(MAGIC.len() + 2..)?.first_chunk::<8>().copied().filter(|_| is_encrypted(file)).map(hex)
 }
 
 pub(crate) fn random<const N: usize>() -> std::result::Result<[u8; N], &'static str> {

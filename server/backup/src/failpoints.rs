@@ -13,3 +13,5 @@ pub const PREFER_LONGEST_SEGMENT: &str = "backup: prefer the longest segment";
 pub const TRUST_MANIFESTS: &str = "backup: do not look for data files";
 /// A backup takes the place of another without being read.
 pub const TRUST_CONTENT: &str = "backup: do not read the backup that is kept";
+/// The times after a damaged backup are reported as restorable.
+pub const LIST_TIMES_OF_DAMAGED_BACKUPS: &str = "backup: list the times after a damaged backup";

@@ -106,10 +106,11 @@ impl<'a> ReadBack<'a> {
     }
 
     async fn read_files(&self, id: u64) -> Result<()> {
-        for part in self.storage.manifest(id).await?.parts {
-            if let Some(file) = part.file {
-                (self.read)(file).await?;
-            }
+        let parts = self.storage.manifest(id).await?.parts;
+        let files = Vec::from_iter(parts.into_iter().filter_map(|part| part.file));
+        for chunk in files.chunks(READS_MAX) {
+            let reads = Vec::from_iter(chunk.iter().map(|file| (self.read)(file.clone())));
+            try_join_all(reads).await?;
         }
         Ok(())
     }

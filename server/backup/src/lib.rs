@@ -60,6 +60,8 @@ mod storage;
 mod target;
 #[cfg(feature = "targets")]
 mod threads;
+mod timelines;
+mod top_level;
 
 pub use catalog::{Entry, State, Summary, Verified};
 pub use chain::{Chain, Piece};
@@ -92,3 +94,5 @@ pub use s3::S3Target;
 pub use s3_settings::S3Settings;
 pub use storage::{Storage, data_name, manifest_name};
 pub use target::{Listing, Target};
+#[doc(hidden)]
+pub use timelines::Timeline;

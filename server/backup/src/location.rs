@@ -1,14 +1,21 @@
 //! Locations of backups, and the list of those that a node may use.
 //! A request names a location; it never carries credentials or a server's address.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::target::is_relative_path;
+use crate::top_level::is_backup_file;
 use crate::{EncryptionKey, Error, MemoryTarget, Result, Storage, Target};
 
-/// `file:///DIR` or `s3://BUCKET/PREFIX`, without a final slash.
+/// The number of targets that an unrestricted node keeps open.
+const TARGETS_MAX: usize = 16;
+
+/// `file:///DIR` or `s3://BUCKET/PREFIX`, without a final slash. An absolute path is read as a `file` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location(String);
 
@@ -17,14 +24,15 @@ impl FromStr for Location {
 
     fn from_str(url: &str) -> Result<Self> {
         let url = url.trim().trim_end_matches('/');
+        let url = if url.starts_with('/') { format!("file://{url}") } else { url.to_owned() };
         let is_bucket = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         let in_s3 = url.strip_prefix("s3://").filter(|path| path.split('/').next().is_some_and(is_bucket));
         match url.strip_prefix("file:///").or(in_s3) {
-            Some(path) if is_relative_path(path) && !path.contains(['?', '#']) => Ok(Self(url.to_owned())),
+            Some(path) if is_relative_path(path) && !path.contains(['?', '#']) => Ok(Self(url.clone())),
             // The URL is not quoted: it may hold credentials.
             _ => Err(Error::Refused(
-                "invalid backup location: expected file:///DIR or s3://BUCKET/PREFIX, without \"..\", credentials or \
-                 parameters"
+                "invalid backup location: expected an absolute path, file:///DIR or s3://BUCKET/PREFIX, without \
+                 \"..\", credentials or parameters"
                     .to_owned(),
             )),
         }
@@ -59,7 +67,33 @@ impl Location {
 pub struct Locations {
     allowed: Vec<(Location, Arc<dyn Target>)>,
     anywhere: Option<MemoryTarget>,
+    unrestricted: Option<Arc<Unrestricted>>,
     key: Option<EncryptionKey>,
+}
+
+type OpenTarget = dyn Fn(&Location) -> Result<Arc<dyn Target>> + Send + Sync;
+
+/// The targets of a node that has no list of locations.
+struct Unrestricted {
+    open: Box<OpenTarget>,
+    /// A target is reused, because it limits its threads and connections.
+    targets: Mutex<BTreeMap<String, Arc<dyn Target>>>,
+}
+
+impl Unrestricted {
+    fn target(&self, location: &Location) -> Result<Arc<dyn Target>> {
+        let mut targets = self.targets.lock();
+        if let Some(target) = targets.get(&location.0) {
+            return Ok(target.clone());
+        }
+        let target: Arc<dyn Target> =
+            Arc::new(Below { target: (self.open)(location)?, folder: String::new(), only_backup_files: true });
+        if targets.len() >= TARGETS_MAX {
+            targets.clear();
+        }
+        targets.insert(location.0.clone(), target.clone());
+        Ok(target)
+    }
 }
 
 impl fmt::Debug for Locations {
@@ -71,7 +105,24 @@ impl fmt::Debug for Locations {
 impl Locations {
     /// Allows these locations, and what lies below them. With a key, all files are written encrypted.
     pub fn new(allowed: Vec<(Location, Arc<dyn Target>)>, key: Option<EncryptionKey>) -> Self {
-        Self { allowed, anywhere: None, key }
+        Self { allowed, key, ..Self::default() }
+    }
+
+    /// Opens any location with `open`, but only the files of the backup format.
+    /// The caller must check [`Storage::objection`] before the first write to a location.
+    #[doc(hidden)]
+    pub fn unrestricted(
+        open: impl Fn(&Location) -> Result<Arc<dyn Target>> + Send + Sync + 'static,
+        key: Option<EncryptionKey>,
+    ) -> Self {
+        let unrestricted = Unrestricted { open: Box::new(open), targets: Mutex::default() };
+        Self { unrestricted: Some(Arc::new(unrestricted)), key, ..Self::default() }
+    }
+
+    /// True if it was created by [`Locations::unrestricted`].
+    #[doc(hidden)]
+    pub fn is_unrestricted(&self) -> bool {
+        self.unrestricted.is_some()
     }
 
     /// Every URL leads to `target`.
@@ -83,9 +134,9 @@ impl Locations {
     pub fn resolve(&self, url: &str) -> Result<Location> {
         match self.allowed.first() {
             Some((first, _)) if url.is_empty() => Ok(first.clone()),
-            None if url.is_empty() => {
-                Err(Error::Refused("no backup location: start every node with --backup-location URL".to_owned()))
-            }
+            None if url.is_empty() => Err(Error::Refused(
+                "no backup location: specify a location, or set one with `nokv backup enable`".to_owned(),
+            )),
             _ => url.parse(),
         }
     }
@@ -96,13 +147,16 @@ impl Locations {
             return Ok(Storage::new(Arc::new(target.clone()), None));
         }
         let location = self.resolve(url)?;
+        if let Some(unrestricted) = &self.unrestricted {
+            return Ok(Storage::new(unrestricted.target(&location)?, self.key.clone()));
+        }
         let Some((allowed, target)) = self.allowed.iter().find(|(allowed, _)| allowed.contains(&location)) else {
             return Err(Error::Refused(format!(
                 "backup location {location} is not allowed: start every node with --backup-location {location}"
             )));
         };
         let target = match location.0.strip_prefix(&format!("{allowed}/")) {
-            Some(folder) => Arc::new(Below { target: target.clone(), folder: format!("{folder}/") }),
+            Some(folder) => Below::folder(target.clone(), folder),
             None => target.clone(),
         };
         Ok(Storage::new(target, self.key.clone()))
@@ -110,36 +164,58 @@ impl Locations {
 }
 
 /// A folder of another target.
-struct Below {
+pub(crate) struct Below {
     target: Arc<dyn Target>,
+    /// Empty, or with a final slash.
     folder: String,
+    only_backup_files: bool,
+}
+
+impl Below {
+    pub(crate) fn folder(target: Arc<dyn Target>, folder: &str) -> Arc<dyn Target> {
+        Arc::new(Self { target, folder: format!("{folder}/"), only_backup_files: false })
+    }
+
+    fn file(&self, name: &str) -> Result<String> {
+        if self.only_backup_files && !is_backup_file(name) {
+            return Err(Error::Refused(format!("invalid backup file name {name:?}")));
+        }
+        Ok(format!("{}{name}", self.folder))
+    }
 }
 
 type Call<'a, T> = futures_util::future::BoxFuture<'a, Result<T>>;
 
 impl Target for Below {
     fn put<'a>(&'a self, name: &'a str, content: bytes::Bytes) -> Call<'a, ()> {
-        Box::pin(async move { self.target.put(&format!("{}{name}", self.folder), content).await })
+        Box::pin(async move { self.target.put(&self.file(name)?, content).await })
     }
 
     fn get<'a>(&'a self, name: &'a str) -> Call<'a, bytes::Bytes> {
-        Box::pin(async move { self.target.get(&format!("{}{name}", self.folder)).await })
+        Box::pin(async move { self.target.get(&self.file(name)?).await })
     }
 
     fn find<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
-        Box::pin(async move { self.target.find(&format!("{}{name}", self.folder)).await })
+        Box::pin(async move { self.target.find(&self.file(name)?).await })
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> Call<'a, crate::Listing> {
-        Box::pin(async move { self.target.list(&format!("{}{folder}", self.folder)).await })
+        Box::pin(async move {
+            let folder = format!("{}{folder}", self.folder);
+            self.target.list(folder.trim_end_matches('/')).await
+        })
     }
 
     fn mount<'a>(&'a self, folder: &'a str) -> Call<'a, Option<String>> {
         Box::pin(async move { self.target.mount(&format!("{}{folder}", self.folder)).await })
     }
 
+    fn objection(&self) -> Call<'_, Option<&'static str>> {
+        self.target.objection()
+    }
+
     fn delete<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
-        Box::pin(async move { self.target.delete(&format!("{}{name}", self.folder)).await })
+        Box::pin(async move { self.target.delete(&self.file(name)?).await })
     }
 }
 
@@ -150,5 +226,13 @@ mod tests {
     #[test]
     fn spaces_around_a_location_are_ignored() {
         assert_eq!(" file:///my backups/ ".parse::<Location>().unwrap().to_string(), "file:///my backups");
+    }
+
+    #[test]
+    fn an_absolute_path_is_a_location() {
+        assert_eq!("/mnt/backups/".parse::<Location>().unwrap().to_string(), "file:///mnt/backups");
+        for path in ["/", "backups", "./backups", "/mnt/../etc", "//mnt"] {
+            assert!(path.parse::<Location>().is_err(), "{path}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::Tally;
-use crate::log::{Break, LOGS, Listed, data_folder, gaps, steps};
+use crate::log::{Break, LOGS, Listed, data_folder, gaps, merged, steps};
 use crate::log_markers::{Log, floor_name, lost_segments, task_name};
 use crate::{Entry, Error, Manifest, Result, State, Storage};
 
@@ -32,6 +32,13 @@ fn is_doomed(listed: &Listed, oldest: Option<u64>, stopped_at: u64) -> bool {
     oldest.map_or(listed.run < stopped_at, |oldest| listed.to <= oldest)
 }
 
+/// The union of the windows of one history's backups, oldest first.
+pub(crate) fn union(bases: &[(u64, Window)]) -> Vec<Window> {
+    let Some(&(_, Window { cluster_id, .. })) = bases.first() else { return Vec::new() };
+    let intervals = bases.iter().map(|(_, it)| (it.from, it.to)).filter(|(from, to)| from <= to);
+    merged(intervals).into_iter().map(|(from, to)| Window { cluster_id, from, to }).collect()
+}
+
 impl Storage {
     /// The clusters that have a log here.
     #[doc(hidden)]
@@ -44,14 +51,9 @@ impl Storage {
     pub async fn windows(&self, entries: &[Entry]) -> Result<Vec<Window>> {
         let mut windows: Vec<Window> = Vec::new();
         for cluster_id in self.log_clusters().await? {
-            let mut bases = self.bases(entries, cluster_id).await?;
-            bases.sort_by_key(|(_, window)| window.from);
-            for (id, window) in bases.into_iter().filter(|(_, window)| window.from <= window.to) {
-                match windows.last_mut().filter(|last| last.cluster_id == cluster_id && window.from <= last.to) {
-                    Some(last) => last.to = last.to.max(window.to),
-                    None => windows.extend((window.to > id).then_some(window)),
-                }
-            }
+            let bases = self.bases(entries, cluster_id).await?;
+            let is_only_a_backup = |it: &Window| it.from == it.to && bases.iter().any(|&(id, _)| id == it.to);
+            windows.extend(union(&bases).into_iter().filter(|window| !is_only_a_backup(window)));
         }
         windows.sort_by_key(|window| window.from);
         Ok(windows)
@@ -151,9 +153,10 @@ impl Storage {
     }
 
     /// The same for retention: only in `history`, and not past `cutoff`, since a backup that is missing may return.
+    /// The log is not kept for the `superseded` backups.
     #[doc(hidden)]
-    pub async fn prune_expired_log(&self, history: u64, cutoff: u64) -> Result<u64> {
-        match self.prunable(&[], &[]).await?.into_iter().find(|(log, ..)| log.cluster_id == history) {
+    pub async fn prune_expired_log(&self, history: u64, cutoff: u64, superseded: &[u64]) -> Result<u64> {
+        match self.prunable(&[], superseded).await?.into_iter().find(|(log, ..)| log.cluster_id == history) {
             Some((log, Some(oldest), _)) => self.prune_log(&log, Some(oldest.min(cutoff)), 0).await,
             _ => Ok(0),
         }

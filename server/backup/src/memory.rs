@@ -89,8 +89,10 @@ impl Target for MemoryTarget {
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(async move {
-            self.call(folder, |files| {
-                let (prefix, mut listing) = (format!("{folder}/"), Listing::default());
+            let (name, prefix) =
+                if folder.is_empty() { ("top", String::new()) } else { (folder, format!("{folder}/")) };
+            self.call(name, |files| {
+                let mut listing = Listing::default();
                 for rest in files.range(prefix.clone()..).map_while(|(name, _)| name.strip_prefix(&prefix)) {
                     match rest.split_once('/') {
                         Some((child, _)) => listing.folders.push(child.to_owned()),

@@ -2,14 +2,19 @@
 //!
 //! ```text
 //!   owners/EPOCH-CLUSTER-SEQUENCE-HISTORY-WRITER-RECEIPTS-LOCATION     a claim; its name says everything
+//!   owners/0-CLUSTER-SEQUENCE-HISTORY-WRITER-RECEIPTS-LOCATION-OWNER   a guest's claim, which release 0.4 ignores
 //! ```
 //!
 //! The owner writes a new claim before each manifest and each segment.
 //! A target has no conditional writes. So no claim is ever rewritten, and a delayed one cannot undo a later one.
+//! The envelope of the last claim records the fingerprint of the location's key.
+//!
+//! A cluster that was restored from the location may write as a guest: in its own history, without becoming the owner.
 //!
 //! The `cluster_id` of manifests, plans and logs names a history. A cluster's first history has the cluster's id. After
 //! a loss of commits the cluster writes under a new id, so that no chain, log or retention spans two histories.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use nokv_engine::failpoint;
@@ -18,7 +23,7 @@ use nokv_proto::nokvpb::Lineage;
 use nokv_proto::nokvpb::history::Cause;
 
 use crate::failpoints::{CONTINUE_ENDED_HISTORY, IGNORE_IDENTITY, IGNORE_OWNER};
-use crate::{Entry, Error, Result, State, Storage};
+use crate::{EncryptionKey, Entry, Error, Result, State, Storage, envelope};
 
 const FOLDER: &str = "owners";
 
@@ -39,12 +44,15 @@ pub struct Claim {
     pub receipts: u64,
     /// The identity of the location.
     pub location: u64,
+    /// The owner, if the cluster writes as a guest; otherwise 0.
+    pub guest_of: u64,
 }
 
 impl Claim {
     fn name(&self) -> String {
-        let Self { epoch, cluster_id, sequence, history, writer, receipts, location } = self;
-        format!("{FOLDER}/{epoch}-{cluster_id}-{sequence}-{history}-{writer}-{receipts}-{location}")
+        let Self { epoch, cluster_id, sequence, history, writer, receipts, location, guest_of } = self;
+        let name = format!("{FOLDER}/{epoch}-{cluster_id}-{sequence}-{history}-{writer}-{receipts}-{location}");
+        if *guest_of == 0 { name } else { format!("{name}-{guest_of}") }
     }
 
     /// True if a cluster with this lineage has all that was written under this claim.
@@ -60,9 +68,10 @@ impl Claim {
     }
 
     fn parse(file: &str) -> Option<Self> {
-        let numbers: Vec<u64> = file.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let mut numbers: Vec<u64> = file.split('-').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let guest_of = if numbers.len() == 8 { numbers.pop().filter(|&owner| owner != 0)? } else { 0 };
         let [epoch, cluster_id, sequence, history, writer, receipts, location] = numbers.try_into().ok()?;
-        Some(Self { epoch, cluster_id, sequence, history, writer, receipts, location })
+        Some(Self { epoch, cluster_id, sequence, history, writer, receipts, location, guest_of })
     }
 }
 
@@ -73,7 +82,28 @@ pub struct Owners(Vec<Claim>);
 impl Owners {
     /// The owner's claim; `None` in a location that is new, or that only release 0.3 has used.
     pub fn current(&self) -> Option<Claim> {
-        self.0.iter().copied().max()
+        self.0.iter().copied().filter(|claim| claim.guest_of == 0).max()
+    }
+
+    /// The file of the last claim.
+    pub fn last_file(&self) -> Option<String> {
+        self.0.iter().max_by_key(|claim| claim.sequence).map(Claim::name)
+    }
+
+    /// True if the last claim of `history` is a guest's.
+    pub fn is_guest(&self, history: u64) -> bool {
+        let last = self.0.iter().filter(|claim| claim.history == history).max_by_key(|claim| claim.sequence);
+        last.is_some_and(|claim| claim.guest_of != 0)
+    }
+
+    /// True if the cluster was restored from this location. A former owner is never a guest: a take-over stops it.
+    fn admits_guest(&self, Claimant { cluster_id, lineage, .. }: &Claimant, owner: u64) -> bool {
+        let own = Vec::from_iter(self.0.iter().filter(|claim| claim.cluster_id == *cluster_id));
+        if !own.is_empty() {
+            return own.iter().all(|claim| claim.guest_of != 0);
+        }
+        let mut parents = lineage.histories.iter().filter_map(|it| it.restored_from).map(|parent| parent.cluster_id);
+        parents.any(|parent| parent == owner || self.0.iter().any(|claim| claim.cluster_id == parent))
     }
 
     /// The cluster that has written a history.
@@ -110,8 +140,8 @@ pub struct Claimant {
 pub enum Denied {
     /// Another cluster owns it.
     #[error(
-        "belongs to cluster {0}; choose another location with --location, or add --take-over if this cluster replaces \
-         that one, whose backups then stop"
+        "belongs to cluster {0}; choose another location, or add --take-over if this cluster replaces that cluster, \
+         whose backups then stop"
     )]
     Foreign(u64),
     /// It is empty, or another location is in its place.
@@ -144,14 +174,14 @@ impl Storage {
         Ok(Owners(self.target.list(FOLDER).await?.files.iter().filter_map(|file| Claim::parse(file)).collect()))
     }
 
-    /// The claim that must be stored before `claimant` writes. Only a location without its claims is read.
+    /// The claim that must be stored before `claimant` writes. Fails if the location has another key.
     pub async fn claim_for(&self, owners: &Owners, claimant: &Claimant) -> Result<std::result::Result<Claim, Denied>> {
         let &Claimant { cluster_id, ref lineage, known, random, take_over } = claimant;
         let owner = match owners.current() {
             Some(claim) => claim,
             None if take_over => Claim { location: random, ..Claim::default() },
             None => {
-                let cluster_id = self.last_writer().await?.unwrap_or(cluster_id);
+                let cluster_id = self.last_writer(owners).await?.unwrap_or(cluster_id);
                 Claim { cluster_id, location: random, ..Claim::default() }
             }
         };
@@ -159,10 +189,14 @@ impl Storage {
         if found != known && !take_over && !failpoint::is_on(IGNORE_IDENTITY) {
             return Ok(Err(Denied::Replaced));
         }
-        if owner.cluster_id != cluster_id && !take_over && !failpoint::is_on(IGNORE_OWNER) {
+        let is_foreign = owner.cluster_id != cluster_id && !take_over && !failpoint::is_on(IGNORE_OWNER);
+        // A guest's claim cannot name an owner with the id 0.
+        if is_foreign && (owner.cluster_id == 0 || !owners.admits_guest(claimant, owner.cluster_id)) {
             return Ok(Err(Denied::Foreign(owner.cluster_id)));
         }
+        self.check_key(owners).await?;
         let epoch = owner.epoch.saturating_add(u64::from(owner.cluster_id != cluster_id));
+        let (epoch, guest_of) = if is_foreign { (0, owner.cluster_id) } else { (epoch, 0) };
         let (writer, receipts) = (lineage.current(), lineage.receipts);
         let (mut history, continues) = match owners.nearest(claimant) {
             Some(claim) => (claim.history, claim.is_continued_by(lineage)),
@@ -184,7 +218,35 @@ impl Storage {
             writer,
             receipts,
             location: found.unwrap_or(owner.location),
+            guest_of,
         }))
+    }
+
+    /// Compares the key with the fingerprint in the last intact claim.
+    async fn check_key(&self, owners: &Owners) -> Result<()> {
+        let mut claims = owners.0.clone();
+        claims.sort_by_key(|claim| Reverse(claim.sequence));
+        for claim in claims {
+            let name = claim.name();
+            let file = match self.target.get(&name).await {
+                // Later claims have replaced it.
+                Err(Error::NotFound { .. }) => continue,
+                file => file?,
+            };
+            if matches!(envelope::unseal(&name, &file, None), Err(Error::Damaged { .. })) {
+                continue;
+            }
+            let keys = [envelope::fingerprint(&file), self.key.as_ref().map(EncryptionKey::fingerprint)];
+            let [recorded, own] = keys.map(|it| it.map_or_else(|| "no key".to_owned(), |it| format!("key {it}")));
+            if recorded != own {
+                return Err(Error::Refused(format!(
+                    "the backup location is written with {recorded}, but this node has {own}; correct \
+                     --backup-key-file on every node, or use a new location"
+                )));
+            }
+            break;
+        }
+        Ok(())
     }
 
     /// Stores `claim`, and deletes the earlier claims of its history.
@@ -203,16 +265,19 @@ impl Storage {
         Ok(())
     }
 
-    /// The owner of a location without claims: the cluster with the newest backup or log.
-    async fn last_writer(&self) -> Result<Option<u64>> {
-        let tells = |it: &Entry| it.history().is_some() || matches!(it.state, State::Damaged(Error::WrongKey { .. }));
+    /// The owner of a location without claims: the cluster with the newest backup or log, unless it is a guest.
+    async fn last_writer(&self, owners: &Owners) -> Result<Option<u64>> {
+        let tells = |it: &Entry| {
+            it.history().is_some_and(|history| !owners.is_guest(history))
+                || matches!(it.state, State::Damaged(Error::WrongKey { .. } | Error::Refused(_)))
+        };
         let mut last = match self.newest(&tells).await? {
             Some(Entry { state: State::Damaged(error), .. }) => return Err(error),
             entry => entry.and_then(|entry| Some((entry.id, entry.history()?))),
         };
         for cluster_id in self.log_clusters().await? {
             let end = self.log(cluster_id).await?.end();
-            last = last.max((end != 0).then_some((end, cluster_id)));
+            last = last.max((end != 0 && !owners.is_guest(cluster_id)).then_some((end, cluster_id)));
         }
         Ok(last.map(|(_, cluster_id)| cluster_id))
     }

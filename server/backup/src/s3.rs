@@ -88,7 +88,11 @@ impl S3Target {
     }
 
     async fn request<'a>(&self, name: &'a str) -> Result<Request<'a>> {
-        let path = Path::parse(format!("{}/{}", self.prefix, check_name(name)?));
+        self.request_unchecked(check_name(name)?).await
+    }
+
+    async fn request_unchecked<'a>(&self, name: &'a str) -> Result<Request<'a>> {
+        let path = Path::parse(format!("{}/{name}", self.prefix));
         let path = path.map_err(|error| Error::Refused(error.to_string()))?;
         // The file may be half written, and the previous keys still valid.
         let stale = self.renew().await.err();
@@ -223,7 +227,7 @@ impl Target for S3Target {
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>> {
         Box::pin(async move {
-            let request = self.request(folder).await?;
+            let request = self.request_unchecked(if folder.is_empty() { folder } else { check_name(folder)? }).await?;
             let found = read(|| request.client.store.list_with_delimiter(Some(&request.path))).await;
             let found = found.map_err(|error| request.failure(&error))?;
             let name = |path: &Path| path.filename().map(str::to_owned);

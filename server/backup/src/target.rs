@@ -23,7 +23,7 @@ pub trait Target: Send + Sync {
     /// Reads a file; [`Error::NotFound`] if there is none.
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Bytes>>;
 
-    /// Lists a folder; one that does not exist is empty.
+    /// Lists a folder, or the top level if `folder` is empty. A folder that does not exist is empty.
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, Result<Listing>>;
 
     /// Deletes a file, if it exists.
@@ -38,6 +38,12 @@ pub trait Target: Send + Sync {
     /// Describes the file system that has or would have `folder`. It changes when a mount is lost. `None` if unknown.
     #[doc(hidden)]
     fn mount<'a>(&'a self, _folder: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Why the target cannot hold backups, whatever its content, as the end of a sentence.
+    #[doc(hidden)]
+    fn objection(&self) -> BoxFuture<'_, Result<Option<&'static str>>> {
         Box::pin(async { Ok(None) })
     }
 }

@@ -1,7 +1,7 @@
 //! Listing and verifying a location, with results as the service sends them.
 //! `nokv backup --offline` calls these without a cluster.
 
-use nokv_backup::{Claim, Entry, Error, Result, State, Storage, Verified, Window};
+use nokv_backup::{Claim, Entry, Error, Result, State, Storage, Timeline, Verified, Window};
 use nokv_proto::nokvpb::{BackupInfo, BackupInterval, ListBackupsResponse, VerifyBackupResponse, backup_info};
 
 /// Problems that are named in a response.
@@ -29,8 +29,7 @@ pub(super) async fn list_with(
         }
     }
     let (mut catalog, owners) = (storage.catalog(entries, is_damaged).await?, storage.owners().await?);
-    let window = |it: &Window| BackupInterval { from_ts: it.from, to_ts: it.to, history: it.cluster_id };
-    let windows = storage.windows(&catalog.intact()).await?.iter().map(window).collect();
+    let windows = log_windows(&storage.timelines_of(&catalog).await?);
     let mut backups = Vec::new();
     for entry in catalog.entries {
         let overlapped_until = match entry.state {
@@ -50,7 +49,20 @@ pub(super) async fn list_with(
         }
     }
     let Claim { cluster_id: owner, history, .. } = owners.current().unwrap_or_default();
-    Ok(ListBackupsResponse { backups, windows, owner, history, denied: String::new() })
+    let newer_folders = storage.newer_folders().await;
+    Ok(ListBackupsResponse { backups, windows, owner, history, newer_folders, ..ListBackupsResponse::default() })
+}
+
+pub(super) fn window(it: &Window) -> BackupInterval {
+    BackupInterval { from_ts: it.from, to_ts: it.to, history: it.cluster_id }
+}
+
+/// The windows that are more than a single backup, oldest first.
+fn log_windows(timelines: &[Timeline]) -> Vec<BackupInterval> {
+    let all = timelines.iter().flat_map(|timeline| &timeline.windows);
+    let mut windows = Vec::from_iter(all.filter(|it| it.from < it.to).map(window));
+    windows.sort_by_key(|it| it.from_ts);
+    windows
 }
 
 fn interval(&(from_ts, to_ts): &(u64, u64)) -> BackupInterval {
@@ -117,8 +129,11 @@ pub(super) async fn verify_with_errors(
     let gaps = verified.gaps.iter().take(PROBLEMS_MAX).map(interval).collect();
     let without_raw_keys = storage.without_raw_keys(&ids).await?;
     let has_log = id == 0 && !storage.log_clusters().await?.is_empty();
+    let is_intact = has_log && verified.problems.is_empty();
+    let windows = if is_intact { log_windows(&storage.timelines().await?) } else { Vec::new() };
+    let counted = counts(&verified);
     let response =
-        VerifyBackupResponse { problems, gaps, without_raw_keys, has_log, complete: true, ..counts(&verified) };
+        VerifyBackupResponse { problems, gaps, without_raw_keys, has_log, windows, complete: true, ..counted };
     verified.problems.truncate(PROBLEMS_MAX);
     Ok((response, verified.problems))
 }

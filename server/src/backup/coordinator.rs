@@ -91,6 +91,16 @@ pub trait Cluster: Send + Sync {
         Box::pin(async move { storage.read_data(&file).await.map(drop) })
     }
 
+    /// True if a job is resuming the backup `id` on request.
+    #[doc(hidden)]
+    fn is_resumed(&self, _id: u64) -> bool {
+        false
+    }
+
+    /// Hears that retention has deleted a backup.
+    #[doc(hidden)]
+    fn note_expired(&self, _location: &str, _id: u64) {}
+
     /// The cluster's histories.
     #[doc(hidden)]
     fn lineage(&self) -> Result<Lineage> {
@@ -213,6 +223,11 @@ impl Coordinator<'_> {
 
     pub(super) async fn delete_planned(&self, deletion: &Deletion, id: u64) -> Result<()> {
         self.storage.delete_planned(deletion, id).await?;
+        self.release_holds(deletion, id).await
+    }
+
+    /// Releases the holds that only the deleted backup `id` needed.
+    pub(super) async fn release_holds(&self, deletion: &Deletion, id: u64) -> Result<()> {
         self.hold(&backup_hold(id), id, Duration::ZERO).await?;
         if deletion.ids.last() == Some(&id) && deletion.ids.len() == deletion.catalog.entries.len() {
             self.hold(&self.successor_hold(), id, Duration::ZERO).await?;

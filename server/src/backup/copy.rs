@@ -202,6 +202,7 @@ impl<'a> Copy<'a> {
             sequence: self.sequence.fetch_add(1, Ordering::Relaxed),
             history_only,
             probe: String::new(),
+            verify_file: Bytes::new(),
             raw_digest: self.parent_raw.range(..=start.to_vec()).next_back().map(|(_, digest)| digest.0),
             bypass_locks: self.state.lock().pushed.iter().copied().collect(),
         };

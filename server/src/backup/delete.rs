@@ -1,7 +1,7 @@
 //! An administrator's deletion of a backup. All checks come before the first change, and a dry run ends after them.
 //! The catalog's lock keeps backups, restores and the log from starting meanwhile.
 
-use nokv_backup::{Deletion, Entry, Error, Run, State, StoppedLog, Storage, Summary, manifest_name};
+use nokv_backup::{Deletion, Denied, Entry, Error, Run, State, StoppedLog, Storage, Summary, manifest_name};
 use nokv_engine::Engine;
 use nokv_placement::state::{EventKind, JobRefusal};
 use nokv_proto::nokvpb::job::Kind;
@@ -38,6 +38,12 @@ async fn log_around(storage: &Storage, id: u64) -> Result<Option<u64>> {
     Ok(covering.pop())
 }
 
+/// True if the backup `id` may belong to another history than `history`.
+async fn is_of_another(storage: &Storage, id: u64, history: u64) -> Result<bool> {
+    let state = storage.state(id).await?.filter(|state| *state != State::Deleting);
+    Ok(state.is_some_and(|state| Entry { id, state }.history() != Some(history)))
+}
+
 impl<E: Engine> BackupService<E> {
     pub(super) async fn delete(
         &self,
@@ -52,7 +58,12 @@ impl<E: Engine> BackupService<E> {
         let _ = coordinator.plan_deletion(id, cascade, log_cutoff, &mut read_back).await;
         let catalog = timeout(BUSY_WAIT, placement.job_host().catalog(&coordinator.location).lock_owned()).await;
         let catalog = catalog.map_err(|_| JobError::from(JobRefusal::Busy))?;
-        let history = owner.look(take_over).await?;
+        let (history, guest_of) = owner.role(take_over).await?;
+        if let Some(owner_id) = guest_of
+            && (with_log || is_of_another(&coordinator.storage, id, history).await?)
+        {
+            return Err(BackupError::Failed(owner.explain(Denied::Foreign(owner_id))).into());
+        }
         self.check_deletion(&coordinator, id).await?;
         let stopped = if with_log { Some(self.stopped_log(&coordinator, id, history).await?) } else { None };
         let deletion = coordinator.plan_deletion(id, cascade, log_cutoff, &mut read_back).await?;
@@ -71,7 +82,7 @@ impl<E: Engine> BackupService<E> {
         if take_over {
             owner.start(true).await?;
         }
-        let done = self.carry_out(&coordinator, &deletion, stopped).await;
+        let done = self.carry_out(&coordinator, &deletion, stopped, guest_of.map(|_| history)).await;
         drop(catalog);
         let log_files = done.map_err(|error| {
             let mut status = Status::from(error);
@@ -82,12 +93,13 @@ impl<E: Engine> BackupService<E> {
         Ok(DeleteBackupResponse { deleted: deletion.ids, log_files, ..response })
     }
 
-    /// Returns the number of log files that went with the backups.
+    /// Returns the number of log files that went with the backups. A guest deletes only those of `guest_history`.
     async fn carry_out(
         &self,
         coordinator: &Coordinator<'_>,
         deletion: &Deletion,
         stopped: Option<StoppedLog>,
+        guest_history: Option<u64>,
     ) -> Result<u64> {
         let placement = &self.leader()?.placement;
         for &id in &deletion.ids {
@@ -97,7 +109,10 @@ impl<E: Engine> BackupService<E> {
             let now_ms = placement.present_ms()?;
             placement.with_state(move |state, batch| state.forget_backups(&[id], now_ms, batch)).await?;
         }
-        Ok(coordinator.storage.prune_logs(stopped.as_slice()).await?)
+        Ok(match guest_history {
+            Some(history) => coordinator.storage.prune_expired_log(history, u64::MAX, &[]).await?,
+            None => coordinator.storage.prune_logs(stopped.as_slice()).await?,
+        })
     }
 
     /// The log that `--with-log` deletes with the backup `id`: that of the backup's history, which must not be running.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use nokv_backup::{FILE_BYTES, Locations, Part, RawDigest, Storage, data_name};
+use nokv_backup::{FILE_BYTES, FileInfo, Locations, Part, RawDigest, Storage, data_name};
 use nokv_engine::failpoint::{self, BACK_UP_BELOW_SAFE_POINT, BACK_UP_WITHOUT_HISTORY};
 use nokv_engine::{Engine, KeyRange};
 use nokv_percolator::Timestamp;
@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
 use super::read_range::RangeRead;
+use super::restorable::read_paced;
 use super::{BackupError, BackupRate};
 use crate::executor::{ExecuteError, Executor};
 use crate::service::lock_to_wire;
@@ -58,6 +59,8 @@ pub struct Exporter<E: Engine> {
     /// When the rate limit allows the next read. Locked while a range is read.
     next_read: Mutex<Instant>,
     files: Arc<Semaphore>,
+    /// Locked while a file is verified. Verification has its own share of the rate, so that it delays no backup.
+    verifying: Mutex<()>,
     pub(super) uploaded_bytes: IntCounter,
 }
 
@@ -70,7 +73,8 @@ impl<E: Engine> Exporter<E> {
     pub fn new(executor: Executor<E>, options: ExportOptions) -> Self {
         let uploaded_bytes = counter("nokv_backup_uploaded_bytes_total", "Bytes of backup files that were uploaded");
         let files = Arc::new(Semaphore::new(FILES_MAX));
-        Self { executor, options, next_read: Mutex::new(Instant::now()), files, uploaded_bytes }
+        let (next_read, verifying) = (Mutex::new(Instant::now()), Mutex::default());
+        Self { executor, options, next_read, files, verifying, uploaded_bytes }
     }
 
     /// Exports the beginning of a range.
@@ -83,9 +87,8 @@ impl<E: Engine> Exporter<E> {
         if request.cluster_id != 0 && ident.is_none_or(|ident| ident.cluster != request.cluster_id) {
             return Err(BackupError::Unavailable("the node at this address belongs to another cluster".to_owned()));
         }
-        if !request.probe.is_empty() {
-            super::owner::probe(&self.options.locations, &request.location, &request.probe).await?;
-            return Ok(ExportRangeResponse::default());
+        if !request.probe.is_empty() || !request.verify_file.is_empty() {
+            return self.check(request).await.map(|()| ExportRangeResponse::default());
         }
         // Until this store has learned the cluster version, its range deletions leave the history number unchanged.
         if let Err(disabled) = self.executor.raftstore().cluster_version().require(Feature::Restore) {
@@ -145,6 +148,17 @@ impl<E: Engine> Exporter<E> {
         let part = found.end.map(|end| Part { end: end.to_vec(), ..part }.encode_to_vec()).unwrap_or_default();
         let locks = found.locks.into_iter().map(lock_to_wire).collect();
         Ok(ExportRangeResponse { part: part.into(), locks, safe_point: 0 })
+    }
+
+    /// Serves a request that only reads a file of the location.
+    async fn check(&self, request: &ExportRangeRequest) -> Result<(), BackupError> {
+        let ExportOptions { locations, rate, .. } = &self.options;
+        if request.verify_file.is_empty() {
+            return super::owner::probe(locations, &request.location, &request.probe).await;
+        }
+        let file = <FileInfo as prost::Message>::decode(request.verify_file.clone());
+        let file = file.map_err(|error| BackupError::Failed(error.to_string()))?;
+        Ok(read_paced(&self.verifying, rate, &locations.open(&request.location)?, &file).await?)
     }
 
     /// Opens the location, and checks that it is the one in which the coordinator has put the backup's plan.

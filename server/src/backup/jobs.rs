@@ -1,6 +1,7 @@
 //! The jobs that make backups: one on request, the schedule, and those that a log needs after range deletions.
 //! Their progress is in the location; the checkpoint only tells followers how far they are.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use nokv_backup::{State, Summary};
@@ -8,23 +9,29 @@ use nokv_engine::Engine;
 use nokv_percolator::Timestamp;
 use nokv_placement::state::backup_hold;
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
-use nokv_proto::nokvpb::{BackupProgress, BackupSchedule, CreateBackupRequest};
+use nokv_proto::nokvpb::{BackupProgress, BackupSchedule, CreateBackupRequest, Problem};
 use prost::Message as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use super::coordinator::Result;
 use super::live::LiveCluster;
+use super::owner::Owner;
 use super::restorable::{check_again, keep_checking};
-use super::schedule::{Pace, Restores, later};
+use super::retention::Restores;
+use super::schedule::{Pace, later};
 use super::{BackupError, BackupService, Coordinator};
 use crate::jobs::JobContext;
 
-/// How often the log is looked at for range deletions.
+/// How often placement is looked at for a range deletion, a new log and a new history.
 const LOOK: Duration = Duration::from_secs(1);
 /// The longest pause after a scheduled or automatic backup has failed.
 const RETRY_S: u64 = 60;
 /// How often automatic backups are checked for expiry in a location without a schedule.
 const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
+/// How often the stores are asked whether they can use the schedule's location, and how often while one cannot.
+const PROBE_EVERY: Duration = Duration::from_secs(30);
+const PROBE_AGAIN: Duration = Duration::from_secs(5);
 
 pub(super) const KINDS: [Kind; 3] = [Kind::Backup, Kind::BackupSchedule, Kind::AutomaticBackup];
 
@@ -57,13 +64,23 @@ pub(super) async fn resume<E: Engine>(service: BackupService<E>, context: JobCon
     let (catalog, restoring) = (context.placement.job_host().catalog(location), || service.restoring(location));
     let restores = Restores { starting: &catalog, backup: &restoring };
     let job = BackupJob { service: &service, context: &context, coordinator, restores };
+    let turned = Notify::new();
     match kind {
-        Kind::BackupSchedule => tokio::select! {
+        Kind::BackupSchedule => {
+            let schedule = BackupSchedule::decode(context.job.arguments.clone()).unwrap_or_default();
+            tokio::select! {
+                biased;
+                stopped = job.follow_schedule(&schedule, &turned) => stopped,
+                stopped = Box::pin(job.keep_expiring(Some(&schedule), &turned)) => stopped,
+                never = keep_checking(&context, service.locations()) => match never {},
+                never = Box::pin(job.keep_probing()) => match never {},
+            }
+        }
+        Kind::AutomaticBackup => tokio::select! {
             biased;
-            stopped = job.follow_schedule() => stopped,
-            never = keep_checking(&context, service.locations()) => match never {},
+            stopped = job.follow_log() => stopped,
+            stopped = Box::pin(job.keep_expiring(None, &turned)) => stopped,
         },
-        Kind::AutomaticBackup => job.follow_log().await,
         _ if context.job.state() == JobState::Cancelling => job.abort().await,
         _ => job.create().await,
     }
@@ -128,26 +145,107 @@ impl<E: Engine> BackupJob<'_, E> {
         })
     }
 
-    async fn follow_schedule(&self) -> Result<JobState> {
-        let schedule = BackupSchedule::decode(self.context.job.arguments.clone()).unwrap_or_default();
+    /// Makes the backups of the schedule, and notifies `turned` after each attempt.
+    async fn follow_schedule(&self, schedule: &BackupSchedule, turned: &Notify) -> Result<JobState> {
         let mut pause_s = RETRY_S;
         loop {
-            let Some((id, is_new)) = self.turn(self.coordinator.follow(&schedule, &self.restores)).await? else {
-                sleep(Duration::from_secs(schedule.every_s.min(RETRY_S))).await;
+            self.context.await_recovery().await?;
+            let (generation, log_start) = self.origins()?;
+            let newest = self.turn(self.coordinator.follow(schedule, log_start)).await?;
+            // Also after a failure, whose cause may be a full location.
+            turned.notify_one();
+            let Some((id, is_new)) = newest else {
+                let pause = Duration::from_secs(schedule.every_s.min(RETRY_S));
+                let _ = timeout(pause, self.await_origins((generation, log_start), u64::MAX)).await;
                 continue;
             };
-            self.context.checkpoint(&id);
             self.context.progress(format!("backup {id} is complete"));
             self.service.note_complete(id);
             if is_new {
                 self.completed(id).await;
             }
+            self.context.checkpoint(&id);
             let now = self.coordinator.cluster.now().await?.timestamp;
             let left = Timestamp(later(id, schedule.every_s).saturating_sub(now));
-            let doubted = timeout(Duration::from_millis(left.physical_ms() + 1), self.doubt(id, pause_s)).await;
+            let doubt = timeout(Duration::from_millis(left.physical_ms() + 1), self.doubt(id, pause_s));
+            let is_doubted = tokio::select! {
+                biased;
+                doubted = doubt => doubted.is_ok(),
+                () = self.await_origins((generation, log_start), id) => false,
+            };
             // Steady range deletions spoil every replacement too.
-            pause_s = if doubted.is_ok() { pause_s.saturating_mul(2).min(schedule.every_s) } else { RETRY_S };
+            pause_s = if is_doubted { pause_s.saturating_mul(2).min(schedule.every_s) } else { RETRY_S };
         }
+    }
+
+    /// The cluster's generation, and the start of the log in this location or 0. A new one needs a backup at once.
+    fn origins(&self) -> Result<(u64, u64)> {
+        let placement = &self.context.placement;
+        let log_start = placement.running_log_in(&self.coordinator.location)?.map_or(0, |task| task.start_ts);
+        Ok((placement.read_state(|state| state.lineage().generation())?, log_start))
+    }
+
+    /// Returns when the origins are no longer the `known` ones, or the log has started after the backup `id`.
+    async fn await_origins(&self, known: (u64, u64), id: u64) {
+        loop {
+            sleep(LOOK).await;
+            if id < known.1 || self.origins().is_ok_and(|origins| origins != known) {
+                return;
+            }
+        }
+    }
+
+    /// Runs retention: for a `schedule` after each of its turns, and otherwise hourly unless the location has one.
+    async fn keep_expiring(&self, schedule: Option<&BackupSchedule>, turned: &Notify) -> Result<JobState> {
+        let Self { context, coordinator, restores, .. } = self;
+        let problem = context.placement.job_host().problem_slot(context.job.id, "retention");
+        let retry = Duration::from_secs(schedule.map_or(RETRY_S, |it| it.every_s.min(RETRY_S)));
+        let (mut pause, mut read_back) = (schedule.is_none().then_some(retry), coordinator.read_back());
+        loop {
+            match pause {
+                Some(pause) => sleep(pause).await,
+                None => turned.notified().await,
+            }
+            let deleted = match coordinator.now().await {
+                _ if schedule.is_none() && self.schedule()?.is_some() => Ok(()),
+                Ok(now) => coordinator.delete_expired(schedule, &now, restores, &mut read_back).await,
+                Err(error) => Err(error),
+            };
+            match deleted {
+                Err(BackupError::NotLeader) => return Err(BackupError::NotLeader),
+                // The next attempt does not read the verified backups again.
+                Err(error) => {
+                    let cause = format!("retention in {} keeps failing: {error}", coordinator.location);
+                    let remedy = "remove the cause; retention is retried automatically";
+                    problem.set(Some(Problem::warning("backups", cause, remedy)));
+                    pause = Some(retry);
+                }
+                Ok(()) => {
+                    problem.set(None);
+                    (pause, read_back) = (schedule.is_none().then_some(EXPIRE_EVERY), coordinator.read_back());
+                }
+            }
+        }
+    }
+
+    /// Reports a store that cannot use the location before the next backup fails because of it.
+    async fn keep_probing(&self) -> Infallible {
+        let Self { context, coordinator, .. } = self;
+        let problem = context.placement.job_host().problem_slot(context.job.id, "stores");
+        let owner =
+            Owner { placement: &context.placement, storage: &coordinator.storage, location: &coordinator.location };
+        let mut pause = PROBE_AGAIN;
+        loop {
+            sleep(pause).await;
+            let found = owner.store_problem().await;
+            pause = if found.is_some() { PROBE_AGAIN } else { PROBE_EVERY };
+            problem.set(found);
+        }
+    }
+
+    /// The schedule, if it writes to this job's location.
+    fn schedule(&self) -> Result<Option<BackupSchedule>> {
+        Ok(self.service.schedule()?.filter(|schedule| schedule.location == self.coordinator.location))
     }
 
     /// Returns when the backup `id` may have to be replaced before the next one is due.
@@ -162,11 +260,11 @@ impl<E: Engine> BackupJob<'_, E> {
         }
     }
 
-    /// Makes a backup after range deletions in the log, and applies retention to those unless the schedule does.
+    /// Makes a backup after range deletions in the log.
     async fn follow_log(&self) -> Result<JobState> {
-        let Self { service, context, coordinator, restores } = self;
+        let Self { context, coordinator, .. } = self;
         let (retry, mut handled, mut pace) = (Duration::from_secs(RETRY_S), 0, Pace::default());
-        let (mut expiry, mut last_restore) = (Instant::now() + retry, None);
+        let mut last_restore = None;
         loop {
             sleep(LOOK).await;
             // The end of a restore does not wait for the pause after the backup that its start has caused.
@@ -174,18 +272,13 @@ impl<E: Engine> BackupJob<'_, E> {
             if ended > last_restore {
                 (pace, last_restore) = (Pace::default(), ended);
             }
-            let schedule = service.schedule()?.filter(|schedule| schedule.location == coordinator.location);
-            if schedule.is_none() && expiry <= Instant::now() {
-                let expired = async { coordinator.delete_expired(None, &coordinator.now().await?, restores).await };
-                let pause = self.turn(expired).await?.map_or(retry, |()| EXPIRE_EVERY);
-                expiry = Instant::now() + pause;
-            }
             let deleted = context.placement.log_backup()?.map_or(0, |task| task.last_break_ts);
             if deleted == handled {
                 context.retrying("");
                 continue;
             }
-            let start = coordinator.cluster.now().await?.timestamp;
+            context.await_recovery().await?;
+            let (schedule, start) = (self.schedule()?, coordinator.cluster.now().await?.timestamp);
             if !pace.is_due(deleted, start) {
                 continue;
             }

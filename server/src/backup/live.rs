@@ -14,13 +14,15 @@ use nokv_proto::errors::is_permanent;
 use nokv_proto::history::Lineage;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::backup_client::BackupClient;
+use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse, RestoreRange};
 use nokv_proto::version::Feature;
+use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::coordinator::Result;
 use super::owner::{Access, Owner};
-use super::restorable::{check_again, read_back};
+use super::restorable::{check_again, read_paced};
 use super::stores::{Route, Stores};
 use super::{BackupError, Cluster, ExportOptions, Leaders};
 use crate::jobs::JobContext;
@@ -28,6 +30,8 @@ use crate::placement::Placement;
 
 /// For one file, including the wait for the rate limit and the upload.
 const EXPORT_MAX: Duration = Duration::from_secs(300);
+/// The placement leader verifies a smaller file itself.
+const DELEGATED_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub(super) struct LiveCluster<E: Engine> {
@@ -37,6 +41,29 @@ pub(super) struct LiveCluster<E: Engine> {
     pub(super) options: ExportOptions,
     /// The job to which holds and errors belong.
     pub(super) job: Option<JobContext<E>>,
+}
+
+impl<E: Engine> LiveCluster<E> {
+    /// Asks one of the stores to verify a large file. False if that has failed for any reason.
+    async fn is_verified_by_a_store(&self, location: &str, file: &FileInfo) -> bool {
+        let chosen = self.placement.read_state(|state| {
+            let is_shared = file.size >= DELEGATED_BYTES_MIN && state.cluster_version().enables(Feature::BackupPolicy);
+            let count = if is_shared { state.stores_up().count() as u64 } else { 0 };
+            let index = usize::try_from(xxh3_64(file.name.as_bytes()).checked_rem(count)?).ok()?;
+            state.stores_up().nth(index).map(|it| (it.store.id, it.store.address.clone()))
+        });
+        let Ok(Some((store, address))) = chosen else { return false };
+        let Some(channel) = self.stores.channel(&self.placement.link(), store, &address) else { return false };
+        let request = ExportRangeRequest {
+            cluster_id: self.placement.cluster_id(),
+            location: location.to_owned(),
+            verify_file: file.encode_to_vec().into(),
+            ..ExportRangeRequest::default()
+        };
+        let mut client = BackupClient::new(channel);
+        let verified = tokio::time::timeout(EXPORT_MAX, client.export_range(request)).await;
+        matches!(verified, Ok(Ok(_)))
+    }
 }
 
 impl<E: Engine> Cluster for LiveCluster<E> {
@@ -103,16 +130,28 @@ impl<E: Engine> Cluster for LiveCluster<E> {
         file: FileInfo,
     ) -> BoxFuture<'a, nokv_backup::Result<()>> {
         Box::pin(async move {
-            let paced = tokio::time::sleep(self.options.rate.time_for(file.size));
-            let read = read_back(storage, &file).await;
+            if self.is_verified_by_a_store(location, &file).await {
+                return Ok(());
+            }
+            let turn = self.placement.job_host().lock("verification");
+            let read = read_paced(&turn, &self.options.rate, storage, &file).await;
             // An administrator's deletion reports the damage itself.
             if let (Err(error @ nokv_backup::Error::Damaged { .. }), Some(_)) = (&read, &self.job) {
                 self.placement.note_event(EventKind::Backup.warning(format!("retention in {location}: {error}")));
                 check_again(&self.placement, &self.options.locations, location, std::slice::from_ref(error)).await;
             }
-            paced.await;
             read
         })
+    }
+
+    fn is_resumed(&self, id: u64) -> bool {
+        let is_resumed =
+            |state: &State| state.unfinished_jobs(Kind::Backup).any(|job| job.is_active() && job.object_id == id);
+        self.placement.read_state(is_resumed).unwrap_or(true)
+    }
+
+    fn note_expired(&self, location: &str, id: u64) {
+        self.placement.note_event(EventKind::Backup.event(format!("backup {id} in {location} deleted by retention")));
     }
 
     fn lineage(&self) -> Result<Lineage> {

@@ -167,6 +167,7 @@ impl<E: Engine> LogJob<E> {
         if placement.read_state(|state| state.replication().role() == Role::Standby)? {
             return Ok("this cluster has become a standby; start a log backup on the primary".to_owned());
         }
+        self.context.await_recovery().await?;
         let _catalog = placement.job_host().catalog(owner.location).lock_owned().await;
         let (history, id) = (owner.claim().await?, placement.timestamps(1).await?);
         // As after a range deletion, a backup follows.

@@ -12,7 +12,10 @@
 //! | `copy.rs` | working through key ranges; progress; copying again after a range deletion |
 //! | `exporter.rs`, `read_range.rs` | a node's part: one file at a time, at a limited rate; the records of a range |
 //! | `rate.rs` | the rate limit, which can be changed |
-//! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion; retention |
+//! | `schedule.rs` | when a backup is due, by the schedule or after a range deletion |
+//! | `retention.rs` | which backups have expired, and their deletion |
+//! | `policy.rs`, `policy_model.rs` | `nokvpb.BackupPolicy`: the status and the preview; the policy against a model |
+//! | `location.rs` | the location that a request means |
 //! | `jobs.rs`, `log.rs` | the jobs: a backup, the schedule, automatic backups; the log backup |
 //! | `log_shares.rs`, `log_uploaders.rs` | the stores' shares of the log, and the streams to them |
 //! | `log_export.rs`, `log_files.rs` | `nokvpb.LogExport`: a store uploads its share; data files and segments |
@@ -41,6 +44,7 @@ mod growth_tests;
 mod jobs;
 mod leaders;
 mod live;
+mod location;
 pub(crate) mod log;
 pub(crate) mod log_export;
 pub(crate) mod log_files;
@@ -49,9 +53,13 @@ mod log_uploaders;
 mod metadata;
 mod metrics;
 pub(crate) mod owner;
+mod policy;
+#[cfg(test)]
+mod policy_model;
 mod rate;
 mod read_range;
 mod restorable;
+mod retention;
 mod schedule;
 mod service;
 pub(crate) mod stores;
@@ -66,6 +74,7 @@ pub use error::BackupError;
 pub use exporter::{ExportOptions, Exporter};
 #[doc(hidden)]
 pub use leaders::Leaders;
+pub(crate) use location::locate;
 #[doc(hidden)]
 pub use log_export::REPORT_BEFORE_UPLOAD;
 #[doc(hidden)]
@@ -74,4 +83,5 @@ pub use metrics::LogMetrics;
 #[doc(hidden)]
 pub use owner::Access;
 pub use rate::BackupRate;
+pub(crate) use retention::clock_lead_ms;
 pub use service::BackupService;

@@ -10,7 +10,7 @@ use nokv_engine::{Engine, failpoint};
 use nokv_placement::state::{EventKind, State};
 use nokv_proto::errors::is_permanent;
 use nokv_proto::nokvpb::backup_client::BackupClient;
-use nokv_proto::nokvpb::{ExportRangeRequest, LogBackupTask};
+use nokv_proto::nokvpb::{ExportRangeRequest, LogBackupTask, Problem};
 use nokv_proto::version::Feature;
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_64;
@@ -55,7 +55,37 @@ pub(crate) fn history_of(task: &LogBackupTask, cluster_id: u64) -> u64 {
 impl<E: Engine> Owner<'_, E> {
     /// The history in which the cluster writes, or would after a take-over. It changes nothing.
     pub(crate) async fn look(&self, take_over: bool) -> Result<u64> {
-        Ok(self.needed(take_over).await?.map_or(self.placement.cluster_id(), |needed| needed.claim.history))
+        Ok(self.role(take_over).await?.0)
+    }
+
+    /// The same history, and the owner of the location if the cluster is a guest there.
+    pub(super) async fn role(&self, take_over: bool) -> Result<(u64, Option<u64>)> {
+        let claim = self.needed(take_over).await?.map(|needed| needed.claim);
+        let owner = claim.map(|claim| claim.guest_of).filter(|&owner| owner != 0);
+        Ok((claim.map_or(self.placement.cluster_id(), |claim| claim.history), owner))
+    }
+
+    /// [`Owner::look`] with the checks of [`Owner::start`] that write nothing. With `as_owner`, a guest is rejected.
+    pub(super) async fn check(&self, take_over: bool, as_owner: bool) -> Result<u64> {
+        let Some(Needed { claim, claimant, .. }) = self.needed(take_over).await? else {
+            return Ok(self.placement.cluster_id());
+        };
+        if as_owner && claim.guest_of != 0 {
+            return Err(BackupError::Failed(self.explain(Denied::Foreign(claim.guest_of))));
+        }
+        self.check_new(&claimant).await.map(|()| claim.history)
+    }
+
+    /// Keeps a node without `--backup-location` from writing to an arbitrary path.
+    async fn check_new(&self, claimant: &Claimant) -> Result<()> {
+        let is_unrestricted = self.placement.job_host().locations.lock().is_unrestricted();
+        if is_unrestricted
+            && (claimant.known.is_none() || claimant.take_over)
+            && let Some(objection) = self.storage.objection().await?
+        {
+            return Err(BackupError::Failed(format!("backup location {} {objection}", self.location)));
+        }
+        Ok(())
     }
 
     /// Why the cluster may not write, if so.
@@ -68,7 +98,8 @@ impl<E: Engine> Owner<'_, E> {
         let Some(Needed { claim, claimant, owners }) = self.needed(take_over).await? else {
             return Ok(self.placement.cluster_id());
         };
-        let former = owners.current().map(|it| it.cluster_id).filter(|&id| id != claim.cluster_id);
+        self.check_new(&claimant).await?;
+        let former = owners.current().map(|it| it.cluster_id).filter(|&id| id != claim.cluster_id && take_over);
         let outer = self.enclosing();
         let outer = Vec::from_iter(outer.iter().map(|(location, storage)| Owner { storage, location, ..*self }));
         // A new folder has no identity yet, nor has a location of which only folders were used.
@@ -163,7 +194,11 @@ impl<E: Engine> Owner<'_, E> {
             claimant.known = None;
             claim = self.storage.claim_for(&owners, &claimant).await?;
         }
-        Ok(claim.map(|claim| Some(Needed { claim, claimant, owners })))
+        let has_guests = self.placement.read_state(|state| state.cluster_version().enables(Feature::BackupPolicy))?;
+        Ok(match claim {
+            Ok(claim) if claim.guest_of != 0 && !has_guests => Err(Denied::Foreign(claim.guest_of)),
+            claim => claim.map(|claim| Some(Needed { claim, claimant, owners })),
+        })
     }
 
     /// True if no mount was lost, and no schedule or log waits for the former files to return.
@@ -182,6 +217,7 @@ impl<E: Engine> Owner<'_, E> {
     fn enclosing(&self) -> Vec<(&str, Storage)> {
         let locations = self.placement.job_host().locations.lock().clone();
         let urls = self.location.rmatch_indices('/').filter_map(|(at, _)| self.location.get(..at));
+        let urls = urls.filter(|_| !locations.is_unrestricted());
         urls.map_while(|url| Some((url, locations.open(url).ok()?))).collect()
     }
 
@@ -207,15 +243,33 @@ impl<E: Engine> Owner<'_, E> {
 
     /// Asks every store for a new file. An old one would also be in a copy of the location.
     async fn check_stores(&self) -> Result<()> {
-        let addresses =
-            |state: &State| Vec::from_iter(state.stores_up().map(|it| (it.store.id, it.store.address.clone())));
-        let (stores, probe) = (self.placement.read_state(addresses)?, format!("probe-{}", self.placement.draw()));
+        let probe = format!("probe-{}", self.placement.draw());
         self.storage.write(&probe, &[]).await?;
-        let asked = Vec::from_iter(stores.into_iter().map(|(id, address)| self.ask(id, address, probe.clone())));
-        let checked = try_join_all(asked).await;
+        let checked = self.ask_stores(&probe).await;
         // One that stays does no harm.
         let _ = self.storage.target.delete(&probe).await;
-        checked.map(drop)
+        checked
+    }
+
+    /// Asks every store for the last claim, which it can read only with the location and its key. It writes nothing.
+    pub(super) async fn store_problem(&self) -> Option<Problem> {
+        let mut cause = String::new();
+        // Later claims may replace the file meanwhile.
+        for _ in 0..2 {
+            let file = self.storage.owners().await.ok()?.last_file()?;
+            let Err(BackupError::Failed(why)) = self.ask_stores(&file).await else { return None };
+            cause = format!("a store cannot use the backup location: {why}");
+        }
+        let remedy = "give its node the same mount, credentials and --backup-key-file as the other nodes";
+        Some(Problem::failure("backups", cause, remedy))
+    }
+
+    async fn ask_stores(&self, file: &str) -> Result<()> {
+        let addresses =
+            |state: &State| Vec::from_iter(state.stores_up().map(|it| (it.store.id, it.store.address.clone())));
+        let stores = self.placement.read_state(addresses)?;
+        let asked = Vec::from_iter(stores.into_iter().map(|(id, address)| self.ask(id, address, file.to_owned())));
+        try_join_all(asked).await.map(drop)
     }
 
     async fn ask(&self, store: u64, address: String, probe: String) -> Result<()> {
@@ -231,7 +285,7 @@ impl<E: Engine> Owner<'_, E> {
     }
 }
 
-/// A store's part: opens `location`, and checks that it has a file that the coordinator has just written.
+/// A store's part: opens `location`, and checks that it can read a file that the coordinator has written.
 pub(super) async fn probe(locations: &Locations, location: &str, file: &str) -> Result<()> {
     locations.resolve(location)?.check_durable()?;
     match locations.open(location)?.read(file).await {

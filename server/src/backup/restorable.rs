@@ -12,11 +12,12 @@ use nokv_placement::state::recent_ms;
 use nokv_proto::nokvpb::job::Kind;
 use nokv_proto::nokvpb::{BackupSchedule, Job};
 use prost::Message as _;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::BackupError;
 use super::owner::Owner;
+use super::{BackupError, BackupRate};
 use crate::jobs::{JobContext, JobError};
 use crate::placement::Placement;
 
@@ -172,7 +173,21 @@ async fn inspect<E: Engine>(
     Ok((storage, found))
 }
 
-pub(super) async fn read_back(storage: &Storage, file: &FileInfo) -> Result<(), Error> {
+/// Verifies one file at a time among the callers that share `turn`, within the rate limit.
+pub(super) async fn read_paced(
+    turn: &Mutex<()>,
+    rate: &BackupRate,
+    storage: &Storage,
+    file: &FileInfo,
+) -> Result<(), Error> {
+    let _turn = turn.lock().await;
+    let paced = sleep(rate.time_for(file.size));
+    let read = read_back(storage, file).await;
+    paced.await;
+    read
+}
+
+async fn read_back(storage: &Storage, file: &FileInfo) -> Result<(), Error> {
     let (content, file, key) = (storage.target.get(&file.name).await?, file.clone(), storage.key.clone());
     let decoded = crate::blocking::run(move || file.decode(&content, key.as_ref()).map(drop)).await;
     decoded.unwrap_or_else(|error| Err(Error::Refused(error.to_string())))

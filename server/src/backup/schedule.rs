@@ -1,24 +1,22 @@
-//! One turn of the schedule: make the backup that is due, then delete what retention has expired.
+//! One turn of the schedule: make the backup that is due.
 //! A backup is also due after a range deletion in the log, with or without a schedule.
 //! What is due follows from the catalog alone, so a new leader of placement continues where the last one stopped.
 
 use nokv_backup::{Entry, Error, Run, State};
 use nokv_percolator::Timestamp;
 use nokv_proto::nokvpb::{BackupSchedule, CreateBackupRequest};
-use tokio::sync::Mutex;
 
+use super::BackupError;
 use super::coordinator::{Coordinator, Origin, Result};
-use super::{Access, BackupError};
 
 /// The hold for the next incremental backup lasts two intervals and this.
 const HOLD_MARGIN_S: u64 = 3_600;
 /// An older unfinished backup is not resumed, so that one that keeps failing cannot block garbage collection for ever.
 const RESUME_WITHIN_S: u64 = 48 * 3_600;
-/// Without a schedule: how long an automatic backup holds garbage collection for the next one, how old the last full
-/// backup may be for it to be incremental, and the retention period.
+/// Without a schedule: how long an automatic backup holds garbage collection for the next one, and how old the last
+/// full backup may be for it to be incremental.
 const AUTOMATIC_HOLD_S: u64 = 3_600;
 const AUTOMATIC_FULL_EVERY_S: u64 = 24 * 3_600;
-const AUTOMATIC_KEEP_S: u64 = 7 * 24 * 3_600;
 /// A backup starts when no range was deleted for this long, or when a deletion has waited for `WAIT_MAX_S`.
 const QUIET_S: u64 = 3;
 const WAIT_MAX_S: u64 = 60;
@@ -48,27 +46,16 @@ impl Pace {
     }
 }
 
-/// What retention must know of this cluster's restores.
-pub(super) struct Restores<'a> {
-    /// No restore starts while this is locked.
-    pub(super) starting: &'a Mutex<()>,
-    /// The backup that an unfinished restore needs.
-    pub(super) backup: &'a (dyn Fn() -> Option<u64> + Sync),
-}
-
 /// The timestamp `seconds` after `timestamp`.
 pub(super) fn later(timestamp: u64, seconds: u64) -> u64 {
     Timestamp(timestamp).later(seconds.saturating_mul(1_000)).0
 }
 
 impl Coordinator<'_> {
-    /// Returns the newest scheduled backup, and whether this turn has made it.
-    pub(super) async fn follow(&self, schedule: &BackupSchedule, restores: &Restores<'_>) -> Result<(u64, bool)> {
-        let now = self.now().await?;
-        let created = self.create_if_due(schedule, &now, false).await;
-        // Also after a failure, whose cause may be a full location.
-        let deleted = self.delete_expired(Some(schedule), &now, restores).await;
-        created.and_then(|newest| deleted.map(|()| newest))
+    /// Returns the newest scheduled backup, and whether this turn has made it. A backup is also due if the newest is
+    /// older than `log_start`, because the log continues only a backup from its start or later.
+    pub(super) async fn follow(&self, schedule: &BackupSchedule, log_start: u64) -> Result<(u64, bool)> {
+        self.create_if_due(schedule, &self.now().await?, log_start).await
     }
 
     /// Makes the log restorable again after the range deletion or restore at `timestamp`, and returns the new backup.
@@ -87,7 +74,7 @@ impl Coordinator<'_> {
         let is_needed = entries.iter().rfind(is_complete).is_none_or(|newest| newest.id < timestamp);
         let Some(newest) = entries.iter().rfind(is_own).filter(|_| is_needed) else { return Ok(None) };
         if let Some(schedule) = schedule {
-            return Ok(Some(self.create_if_due(schedule, &now, true).await?.0));
+            return Ok(Some(self.create_if_due(schedule, &now, u64::MAX).await?.0));
         }
         let mut resume_id = 0;
         for Entry { id, state } in entries.iter().rev() {
@@ -128,7 +115,7 @@ impl Coordinator<'_> {
         Ok(created?.id)
     }
 
-    async fn create_if_due(&self, schedule: &BackupSchedule, now: &Run, is_forced: bool) -> Result<(u64, bool)> {
+    async fn create_if_due(&self, schedule: &BackupSchedule, now: &Run, since: u64) -> Result<(u64, bool)> {
         let entries = self.storage.backups().await?;
         // The id and the parent of a scheduled backup of this cluster.
         let own = |entry: &Entry, is_complete: bool| match &entry.state {
@@ -142,7 +129,7 @@ impl Coordinator<'_> {
         };
         let complete = || entries.iter().rev().filter_map(|entry| own(entry, true));
         let mut newest = complete().next().map_or(0, |(id, _)| id);
-        let is_due = is_forced
+        let is_due = newest < since
             || newest == 0
             || later(newest, schedule.every_s) <= now.timestamp
             || self.is_unusable(newest, now).await?;
@@ -178,37 +165,6 @@ impl Coordinator<'_> {
         Ok(from > id
             && later(from, WAIT_MAX_S) <= now.timestamp
             && self.storage.restorable(now.cluster_id, &|_| false).await?.backup < id)
-    }
-
-    /// Runs retention. Without a `schedule`, only automatic backups expire.
-    pub(super) async fn delete_expired(
-        &self,
-        schedule: Option<&BackupSchedule>,
-        now: &Run,
-        restores: &Restores<'_>,
-    ) -> Result<()> {
-        let keep_from = now.timestamp.saturating_sub(later(0, schedule.map_or(AUTOMATIC_KEEP_S, |it| it.keep_s)));
-        let current_cutoff = || keep_from.min((restores.backup)().unwrap_or(u64::MAX));
-        let cutoff = current_cutoff();
-        let is_damaged = |file: &str| self.cluster.is_damaged(file);
-        let expired = self
-            .storage
-            .plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged, &mut self.read_back())
-            .await?;
-        for &id in &expired.ids {
-            let _starting = restores.starting.lock().await;
-            self.history(Access::Look).await?;
-            // A restore has started meanwhile, or an administrator has deleted a backup. The next turn knows of it.
-            if current_cutoff() < cutoff || !self.storage.is_up_to_date(&expired).await? {
-                break;
-            }
-            self.delete_planned(&expired, id).await?;
-        }
-        if schedule.is_some() || !expired.ids.is_empty() {
-            let _catalog = restores.starting.lock().await;
-            self.storage.prune_expired_log(now.cluster_id, current_cutoff()).await?;
-        }
-        Ok(())
     }
 }
 

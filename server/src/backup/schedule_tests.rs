@@ -12,8 +12,10 @@ use nokv_backup::{MemoryTarget, Part, Storage};
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
 use prost::Message as _;
+use tokio::sync::Mutex;
 
 use super::*;
+use crate::backup::retention::Restores;
 use crate::backup::{Cluster, Timing};
 
 #[derive(Default)]
@@ -79,6 +81,13 @@ async fn ids(coordinator: &Coordinator<'_>) -> Vec<u64> {
     coordinator.storage.backups().await.unwrap().iter().map(|entry| entry.id).collect()
 }
 
+/// Runs retention while no restore is unfinished.
+async fn expire(coordinator: &Coordinator<'_>, schedule: Option<&BackupSchedule>) {
+    let (now, restores) =
+        (coordinator.now().await.unwrap(), Restores { starting: &Mutex::default(), backup: &|| None });
+    coordinator.delete_expired(schedule, &now, &restores, &mut coordinator.read_back()).await.unwrap();
+}
+
 #[test]
 fn steady_range_deletions_start_backups_at_a_limited_pace() {
     let (mut pace, mut started, at) = (Pace::default(), Vec::new(), |second| later(0, second));
@@ -121,10 +130,9 @@ async fn automatic_backups_are_incremental_and_expire() {
     }
     assert_eq!(full.len(), 2, "one full backup a day");
     kept.extend(ids(&coordinator).await.into_iter().filter(|&id| id >= full[1]));
-    let restores = Restores { starting: &Mutex::default(), backup: &|| None };
     for (days, count) in [(5, 63), (2, kept.len())] {
-        let now = Run { timestamp: cluster.pass(days * 86_400), ..Run::default() };
-        coordinator.delete_expired(None, &now, &restores).await.unwrap();
+        cluster.pass(days * 86_400);
+        expire(&coordinator, None).await;
         assert_eq!(ids(&coordinator).await.len(), count);
     }
     assert_eq!(ids(&coordinator).await, kept);
@@ -155,6 +163,7 @@ async fn retention_keeps_the_backup_of_a_restore_that_is_starting() {
     let coordinator = cluster.coordinator();
     let first = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
     let second = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
+    let third = coordinator.create(&CreateBackupRequest::default(), true).await.unwrap().id;
     let (starting, restoring, schedule) = (Mutex::default(), parking_lot::Mutex::new(None), BackupSchedule::default());
     let restores = Restores { starting: &starting, backup: &|| *restoring.lock() };
     let (now, guard) = (cluster.now().await.unwrap(), starting.lock().await);
@@ -164,11 +173,11 @@ async fn retention_keeps_the_backup_of_a_restore_that_is_starting() {
         *restoring.lock() = Some(first);
         drop(guard);
     };
-    tokio::join!(coordinator.delete_expired(Some(&schedule), &now, &restores), restore).0.unwrap();
-    assert_eq!(ids(&coordinator).await, [first, second]);
-    *restoring.lock() = None;
-    coordinator.delete_expired(Some(&schedule), &now, &restores).await.unwrap();
-    assert_eq!(ids(&coordinator).await, [second]);
+    let mut read_back = coordinator.read_back();
+    tokio::join!(coordinator.delete_expired(Some(&schedule), &now, &restores, &mut read_back), restore).0.unwrap();
+    assert_eq!(ids(&coordinator).await, [first, second, third]);
+    expire(&coordinator, Some(&schedule)).await;
+    assert_eq!(ids(&coordinator).await, [second, third]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,10 +187,9 @@ async fn retention_makes_a_few_requests_for_each_backup() {
     for _ in 0..60 {
         coordinator.create(&CreateBackupRequest::default(), true).await.unwrap();
     }
-    let (now, restores) = (cluster.now().await.unwrap(), Restores { starting: &Mutex::default(), backup: &|| None });
     target.set_down_after(60 * 10);
-    coordinator.delete_expired(Some(&BackupSchedule::default()), &now, &restores).await.unwrap();
-    assert_eq!(ids(&coordinator).await.len(), 1);
+    expire(&coordinator, Some(&BackupSchedule::default())).await;
+    assert_eq!(ids(&coordinator).await.len(), 2, "the last two full backups are always kept");
 }
 
 #[tokio::test(start_paused = true)]
@@ -196,9 +204,9 @@ async fn a_passing_error_is_no_defect_of_the_parent() {
 #[tokio::test(start_paused = true)]
 async fn the_schedule_replaces_an_unusable_backup_early() {
     let cluster = EmptyCluster::default();
-    let (coordinator, restores) = (cluster.coordinator(), Restores { starting: &Mutex::default(), backup: &|| None });
+    let coordinator = cluster.coordinator();
     let schedule = BackupSchedule { every_s: 3_600, full_every_s: 86_400, keep_s: 86_400, ..BackupSchedule::default() };
-    let turn = async || coordinator.follow(&schedule, &restores).await.unwrap();
+    let turn = async || coordinator.follow(&schedule, 0).await.unwrap();
     cluster.deleted.store(later(0, 10), SeqCst);
     let overlapped = turn().await.0;
     assert_eq!(turn().await, (overlapped, false), "a log may yet pass the deletion");
@@ -220,13 +228,60 @@ async fn a_store_with_a_directory_of_its_own_fails_the_probe() {
 #[tokio::test(start_paused = true)]
 async fn retention_keeps_a_log_without_a_backup_until_it_expires() {
     let cluster = EmptyCluster::default();
-    let (coordinator, restores) = (cluster.coordinator(), Restores { starting: &Mutex::default(), backup: &|| None });
+    let coordinator = cluster.coordinator();
     let segment = nokv_backup::log::Segment { from: cluster.pass(1), to: cluster.pass(1), ..Default::default() };
     coordinator.storage.write_segment(0, 1, &segment).await.unwrap();
     let schedule = BackupSchedule { every_s: 3_600, keep_s: 100, ..BackupSchedule::default() };
     for intervals in [1, 0] {
         cluster.pass(60);
-        coordinator.follow(&schedule, &restores).await.unwrap();
+        coordinator.follow(&schedule, 0).await.unwrap();
+        expire(&coordinator, Some(&schedule)).await;
         assert_eq!(coordinator.storage.log_intervals(0).await.unwrap().len(), intervals);
     }
+}
+
+fn hourly(keep_hours: u64) -> BackupSchedule {
+    BackupSchedule { every_s: 3_600, full_every_s: 3_600, keep_s: keep_hours * 3_600, ..BackupSchedule::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jump_of_the_clock_expires_no_backup_and_retention_continues_after_it() {
+    let (cluster, schedule) = (EmptyCluster::default(), hourly(24));
+    let coordinator = cluster.coordinator();
+    let turn = async |seconds| {
+        cluster.pass(seconds);
+        coordinator.follow(&schedule, 0).await.unwrap();
+        expire(&coordinator, Some(&schedule)).await;
+        ids(&coordinator).await
+    };
+    let mut before = Vec::new();
+    for _ in 0..6 {
+        before = turn(3_600).await;
+    }
+    assert_eq!(turn(30 * 86_400).await[..6], before[..]);
+    for _ in 0..24 {
+        turn(3_600).await;
+    }
+    assert!(ids(&coordinator).await.iter().all(|id| !before.contains(id)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_log_gets_a_backup_at_once_and_a_manual_backup_does_not_keep_it() {
+    let (cluster, schedule) = (EmptyCluster::default(), hourly(2));
+    let coordinator = cluster.coordinator();
+    coordinator.follow(&schedule, 0).await.unwrap();
+    let start = cluster.pass(1);
+    coordinator.storage.begin_log(0, start, start).await.unwrap();
+    let turn = async || coordinator.follow(&schedule, start).await.unwrap().1;
+    assert_eq!([turn().await, turn().await], [true, false]);
+    let (manual, mut from) = (coordinator.create(&CreateBackupRequest::default(), false).await.unwrap().id, start);
+    for _ in 0..8 {
+        let segment = nokv_backup::log::Segment { from, to: cluster.pass(3_600), ..Default::default() };
+        coordinator.storage.write_segment(0, start + 1, &segment).await.unwrap();
+        from = segment.to;
+        assert!(turn().await);
+        expire(&coordinator, Some(&schedule)).await;
+    }
+    let (kept, log) = (ids(&coordinator).await, coordinator.storage.log_intervals(0).await.unwrap());
+    assert!(kept[0] == manual && later(manual, 4 * 3_600) < log[0].0 && log[0].0 <= kept[1], "{kept:?}, {log:?}");
 }

@@ -10,7 +10,8 @@ use nokv_backup::{Entry, Locations};
 use nokv_client::jobs::Backoff;
 use nokv_client::{Client, Options};
 use nokv_engine::{Engine, for_log};
-use nokv_placement::state::{EventKind, JobRefusal, SCHEDULE_HOLD, State};
+use nokv_placement::state::{EventKind, JobRefusal, SCHEDULE_HOLD};
+use nokv_proto::nokvpb::backup_policy_server::BackupPolicyServer;
 use nokv_proto::nokvpb::backup_server::{Backup, BackupServer};
 use nokv_proto::nokvpb::job::{Kind, State as JobState};
 use nokv_proto::nokvpb::restore_job::Phase;
@@ -34,7 +35,7 @@ use super::exporter::counter;
 use super::live::LiveCluster;
 use super::owner::{Owner, history_of};
 use super::restorable::{check_again, remember};
-use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing, jobs};
+use super::{BackupError, Cluster as _, Coordinator, ExportOptions, Exporter, LogMetrics, Timing, jobs, locate};
 use crate::executor::Executor;
 use crate::jobs::{Follower, JobError, Updates, keep_running, stopped, updates};
 use crate::placement::Placement;
@@ -83,6 +84,9 @@ impl<E: Engine> BackupService<E> {
         options: ExportOptions,
         log: Logger,
     ) -> Self {
+        if let Some((placement, _)) = &host {
+            *placement.job_host().locations.lock() = options.locations.clone();
+        }
         Self(Arc::new(Inner {
             exporter: Exporter::new(executor, options.clone()),
             cluster: host.map(|(placement, client)| LiveCluster {
@@ -107,7 +111,7 @@ impl<E: Engine> BackupService<E> {
 
     /// For the node's server.
     pub fn routes(&self) -> Routes {
-        Routes::new(BackupServer::new(self.clone()))
+        Routes::new(BackupServer::new(self.clone())).add_service(BackupPolicyServer::new(self.clone()))
     }
 
     /// Its metrics.
@@ -246,8 +250,8 @@ impl<E: Engine> BackupService<E> {
 
     /// A coordinator that belongs to no job.
     pub(super) fn coordinator(&self, url: &str) -> Result<Coordinator<'_>> {
-        let (cluster, location) = (self.leader()?, self.locations().resolve(url)?.to_string());
-        let storage = self.locations().open(url)?;
+        let cluster = self.leader()?;
+        let (location, storage) = locate(&cluster.placement, self.locations(), url)?;
         Ok(Coordinator { cluster, storage, location, timing: Timing::default(), report: &|_| {} })
     }
 }
@@ -278,9 +282,10 @@ impl<E: Engine> Backup for BackupService<E> {
                 .await
                 .map_err(BackupError::from)?,
         };
-        match self.owner(&coordinator)?.look(false).await {
+        listed.location.clone_from(&coordinator.location);
+        match self.owner(&coordinator)?.role(false).await {
             // It may not have been claimed yet.
-            Ok(history) => listed.history = history,
+            Ok((history, owner)) => (listed.history, listed.guest_of) = (history, owner.unwrap_or(0)),
             Err(error) if error.is_retryable() || error == BackupError::NotLeader => return Err(error.into()),
             Err(error) => listed.denied = error.to_string(),
         }
@@ -343,9 +348,14 @@ impl<E: Engine> Backup for BackupService<E> {
         let (cluster, SetBackupScheduleRequest { mut schedule, take_over }) = (self.leader()?, request.into_inner());
         if let Some(schedule) = &mut schedule {
             let coordinator = self.coordinator(&schedule.location)?;
-            State::check_backup_schedule(schedule).map_err(|why| BackupError::Failed(why.to_string()))?;
-            coordinator.storage.newest(&|_| true).await.map_err(BackupError::from)?;
+            self.check_schedule(&coordinator, schedule, take_over).await?;
             self.owner(&coordinator)?.start(take_over).await?;
+            if schedule.is_policy {
+                coordinator.storage.mark_policy().await.map_err(BackupError::from)?;
+            }
+            // A change of its periods does not change the default location.
+            schedule.is_policy |=
+                self.schedule()?.is_some_and(|it| it.is_policy && it.location == coordinator.location);
             schedule.location = coordinator.location;
         }
         let has_increments = schedule.as_ref().is_some_and(|it| it.full_every_s > it.every_s);

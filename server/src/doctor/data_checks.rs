@@ -12,6 +12,7 @@ use tonic::Code;
 use super::facts::{Facts, PlacementFacts};
 use super::findings::{Findings, Verdict, failure, note, ok, skipped, warning};
 use super::words::{counted, date_of, duration};
+use crate::backup::clock_lead_ms;
 use crate::placement::{START_NODES, late_service, late_snapshot};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -44,6 +45,12 @@ pub(super) fn check(facts: &Facts, limits: AgeLimits, findings: &mut Findings) {
     };
     safe_point(facts, placement, limits).into_iter().for_each(|verdict| findings.add("safe-point", None, verdict));
     findings.add("backups", None, backups(facts, placement, limits));
+    let timestamp_ms = placement.log_backup.as_ref().map_or(0, |it| Timestamp(it.now).physical_ms());
+    if let Some(lead_ms) = clock_lead_ms(timestamp_ms, facts.cluster_now_ms()) {
+        let remedy = "check that the clocks are right; until they catch up, use timestamps instead of dates and ages";
+        let message = format!("timestamps are {} ahead of the clocks", duration(lead_ms));
+        findings.add("clock", None, warning(message, remedy));
+    }
     match placement.log_backup.as_ref().map(log_lag_ms) {
         Ok(None) => {}
         Ok(Some(ms)) => findings.add("log-backup", None, ok(format!("the log backup is {} behind", duration(ms)))),
@@ -108,7 +115,7 @@ fn safe_point(facts: &Facts, placement: &PlacementFacts, limits: AgeLimits) -> V
 }
 
 fn backups(facts: &Facts, placement: &PlacementFacts, limits: AgeLimits) -> Verdict {
-    const REMEDY: &str = "run `nokv backup create`, and schedule backups with `nokv backup schedule set`";
+    const REMEDY: &str = "run `nokv backup enable`, and then check `nokv backup status`";
     let BackupScheduleResponse { schedule, last_backup, .. } = placement.schedule.clone().unwrap_or_default();
     let newest = match &placement.backups {
         Ok(all) => {
@@ -117,7 +124,7 @@ fn backups(facts: &Facts, placement: &PlacementFacts, limits: AgeLimits) -> Verd
             own.map(|backup| backup.id).max()
         }
         Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Aborted) => {
-            let remedy = format!("give every node a working --backup-location; then {REMEDY}");
+            let remedy = format!("provide a location that every node can use; then {REMEDY}");
             return warning(format!("cannot list backups: {}", PlacementLink::reason(status)), remedy);
         }
         // Listing needs the admin permission.

@@ -190,6 +190,15 @@ fn a_skewed_clock_is_blamed_on_its_store_and_a_slow_answer_is_no_skew() {
 }
 
 #[test]
+fn timestamps_far_ahead_of_all_clocks_fail_the_check_of_clocks() {
+    for (lead_ms, expected) in [(60_000, None), (8 * 3_600_000, Some(("clock".to_owned(), Warning)))] {
+        let mut facts = healthy(0);
+        placement(&mut facts).log_backup.as_mut().unwrap().now = Timestamp::compose(NOW_MS + lead_ms, 0).0;
+        assert_eq!(objections(&facts), BTreeSet::from_iter(expected));
+    }
+}
+
+#[test]
 fn nothing_passes_that_could_not_be_checked() {
     let mut facts = Facts { placement: Placement::Unavailable("no leader".to_owned()), ..healthy(0) };
     facts.stores.iter_mut().for_each(|store| store.node = Err(Status::unavailable("refused")));

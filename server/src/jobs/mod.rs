@@ -18,6 +18,7 @@ use std::sync::{Arc, Weak};
 use nokv_backup::Locations;
 use nokv_placement::state::JobRefusal;
 use nokv_proto::errors::{ErrorCode, tag};
+use nokv_proto::nokvpb::Problem;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Status;
@@ -34,9 +35,39 @@ pub(crate) struct JobHost {
     /// Where a log backup may be started.
     pub(crate) locations: Mutex<Locations>,
     locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    /// The problems of the tasks that run beside a job's main work, by the job's id and the task's name.
+    problems: Mutex<BTreeMap<(u64, &'static str), Problem>>,
+}
+
+/// Where such a task reports its problem. The problem ends when this is dropped.
+pub(crate) struct ProblemSlot<'a> {
+    host: &'a JobHost,
+    key: (u64, &'static str),
+}
+
+impl ProblemSlot<'_> {
+    pub(crate) fn set(&self, problem: Option<Problem>) {
+        let mut problems = self.host.problems.lock();
+        problems.remove(&self.key);
+        problems.extend(problem.map(|problem| (self.key, problem)));
+    }
+}
+
+impl Drop for ProblemSlot<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
 }
 
 impl JobHost {
+    pub(crate) fn problem_slot(&self, job: u64, task: &'static str) -> ProblemSlot<'_> {
+        ProblemSlot { host: self, key: (job, task) }
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        self.problems.lock().values().cloned().collect()
+    }
+
     /// The lock of a location's catalog. A backup, a restore or a log holds it from choosing what to build on until
     /// that is recorded, and a deletion from reading those records until it is done.
     pub(crate) fn catalog(&self, location: &str) -> Arc<tokio::sync::Mutex<()>> {

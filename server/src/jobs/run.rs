@@ -139,6 +139,14 @@ impl<E: Engine> JobContext<E> {
         (report.error, report.is_permanent) = (String::new(), false);
     }
 
+    /// Waits until no recovery is in progress. A backup or a log that began earlier would not cover its changes.
+    pub(crate) async fn await_recovery(&self) -> Result<(), JobError> {
+        while self.placement.read_state(State::is_recovering)? {
+            sleep(LOOK).await;
+        }
+        Ok(())
+    }
+
     /// Runs `work` while no other job writes a backup to this one's location.
     pub(crate) async fn exclusively<T>(&self, work: impl Future<Output = T>) -> Result<T, JobError> {
         let set =

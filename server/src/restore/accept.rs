@@ -13,17 +13,20 @@ use nokv_proto::nokvpb::restore_job::Phase;
 use nokv_proto::nokvpb::restore_request::Action;
 use nokv_proto::nokvpb::restore_source::Scope;
 use nokv_proto::nokvpb::{Job, OldVersions, RestoreJob, RestoreMapping, RestoreRequest, RestoreSource};
-use nokv_proto::version::Feature;
+use nokv_proto::version::{Feature, Version};
 use slog::info;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
+use super::defaults::{named_history, notes, with_defaults};
 use super::failpoints::CLEAR_BEFORE_CHECKING;
 use super::hosted::Hosted;
 use super::names::Destination;
 use super::plan::moment;
 use super::{Cluster as _, END_OF_LOG, Plan, Restore, RestoreError, RestoreService, Result, refused};
+use crate::backup::{clock_lead_ms, locate};
+use crate::doctor::words::duration;
 
 /// Metadata of an error.
 const CHANGED: &str = "nokv-changed";
@@ -56,8 +59,11 @@ pub(super) enum Accepted {
     Running(u64, Option<Job>),
 }
 
+/// Sends a message to the caller.
+type Report<'a> = &'a (dyn Fn(&RestoreJob) + Sync);
+
 impl<E: Engine> Call<E> {
-    pub(super) async fn accept(&mut self) -> Result<Accepted> {
+    pub(super) async fn accept(&mut self, report: Report<'_>) -> Result<Accepted> {
         let (request_id, source) = (self.request_id, self.request.source.clone().unwrap_or_default());
         let read = self.cluster.placement.with_state(move |state, _| {
             let own = state.jobs().rfind(|job| job.kind() == Kind::Restore && job.request_id == request_id);
@@ -79,7 +85,9 @@ impl<E: Engine> Call<E> {
         };
         let is_preview = matches!(action, Action::PreviewStart | Action::PreviewResume | Action::PreviewAbort);
         let control = match (action, is_unfinished || known.is_some()) {
-            (Action::Start | Action::PreviewStart, false) => return self.begin(source, stored, is_preview).await,
+            (Action::Start | Action::PreviewStart, false) => {
+                return self.begin(source, stored, is_preview, report).await;
+            }
             (_, false) => return refused("no restore is unfinished"),
             (Action::Start | Action::PreviewStart, _)
                 if known.is_none() && !(continues(&source, &stored) && self.has_history_of(&stored).await?) =>
@@ -108,9 +116,12 @@ impl<E: Engine> Call<E> {
 
     /// False if the request names another history than `job` restores.
     async fn has_history_of(&self, job: &RestoreJob) -> Result<bool> {
-        let history = self.request.history;
-        Ok(history == 0
-            || self.service.locations.open(&job.location)?.manifest(job.backup).await?.cluster_id == history)
+        if self.request.history == 0 {
+            return Ok(true);
+        }
+        let storage = self.service.locations.open(&job.location)?;
+        let history = named_history(&storage, &self.request).await?;
+        Ok(storage.manifest(job.backup).await?.cluster_id == history)
     }
 
     async fn preview_of_unfinished(&self, job: RestoreJob, goes_on: bool) -> Result<Accepted> {
@@ -126,13 +137,21 @@ impl<E: Engine> Call<E> {
     }
 
     /// Checks a new restore, and stores it in place of the `last` one.
-    async fn begin(&mut self, mut source: RestoreSource, last: RestoreJob, is_preview: bool) -> Result<Accepted> {
-        let (placement, locations) = (self.cluster.placement.clone(), &self.service.locations);
+    async fn begin(
+        &mut self,
+        mut source: RestoreSource,
+        last: RestoreJob,
+        is_preview: bool,
+        report: Report<'_>,
+    ) -> Result<Accepted> {
+        let placement = self.cluster.placement.clone();
         if let Some(reason) = placement.read_state(|state| state.restore_obstacle())? {
             return refused(reason);
         }
-        let location = locations.resolve(&source.location)?.to_string();
-        let plan = self.plan(locations.open(&location)?, &location, &source).await?;
+        let (location, plan, notes) = self.plan(&source).await?;
+        if !is_preview && !notes.is_empty() {
+            report(&RestoreJob { notes: notes.clone(), ..RestoreJob::default() });
+        }
         let destination = self.cluster.prepare(&source, &plan, &self.caller).await?;
         let (mappings, is_new) = (destination.mappings(), !matches!(destination, Destination::Ranges(_)));
         mappings.iter().filter(|it| it.txn).try_for_each(|it| plan.check_log(&it.from))?;
@@ -152,13 +171,7 @@ impl<E: Engine> Call<E> {
             mappings,
             ..Default::default()
         };
-        if job.mappings.iter().any(|it| it.raw || it.raw_v2) {
-            job.raw_ts = plan.raw_timestamp().await?;
-        }
-        if job.mappings.iter().any(|it| it.raw) {
-            job.metadata_ts = plan.metadata_ts;
-            job.parent = Some(plan.parent().await?).filter(|_| version.enables(Feature::Histories));
-        }
+        add_older_parts(&mut job, &plan, version).await?;
         let restore = Restore::new(&self.cluster, last.clone(), watch::Sender::default());
         // Before the marks, so that a mistaken command does not lock clients out.
         let old = if is_new { OldVersions::default() } else { restore.inspect(&job).await? };
@@ -172,7 +185,7 @@ impl<E: Engine> Call<E> {
         }
         if is_preview {
             let (files, bytes) = (tasks.len() as u64, tasks.iter().map(|task| task.file.data_bytes).sum());
-            return Ok(Accepted::Preview(RestoreJob { id: 0, files, bytes, preview: Some(old), ..job }));
+            return Ok(Accepted::Preview(RestoreJob { id: 0, files, bytes, preview: Some(old), notes, ..job }));
         }
         if placement.read_state(|state| state.restore().id != last.id)? {
             // It may be an earlier attempt of the same command, which the next one recognises.
@@ -194,17 +207,41 @@ impl<E: Engine> Call<E> {
         self.attach(job.id, Some(RestoreChange::Job(Box::new([last, job]))), None).await
     }
 
-    async fn plan(&self, storage: Storage, location: &str, source: &RestoreSource) -> Result<Plan> {
+    /// The URL of the location, the plan, and the warnings about it.
+    async fn plan(&self, source: &RestoreSource) -> Result<(String, Plan, Vec<String>)> {
         let placement = &self.cluster.placement;
-        let _catalog = placement.job_host().catalog(location).lock_owned().await;
-        if let Some(task) = placement.running_log_in(location)?.filter(|_| source.to == END_OF_LOG) {
+        let (location, storage) = locate(placement, &self.service.locations, &source.location).map_err(Status::from)?;
+        if self.request.to_is_date || self.request.to_is_second || source.age_s.is_some() {
+            self.check_clock(&storage, source.to).await?;
+        }
+        let request = with_defaults(&storage, &self.request).await?;
+        let is_latest = request.source.as_ref().is_some_and(|source| source.to == END_OF_LOG);
+        let catalog = placement.job_host().catalog(&location).lock_owned().await;
+        if let Some(task) = placement.running_log_in(&location)?.filter(|_| is_latest) {
             let (owners, own) = (storage.owners().await?, placement.cluster_id());
             let written = owners.current().map_or(own, |claim| claim.history);
-            if owners.cluster_of(written) == own && [0, written].contains(&self.request.history) {
+            if owners.cluster_of(written) == own && [0, written].contains(&request.history) {
                 storage.check_log_checkpoint(written, task.id, task.checkpoint).await?;
             }
         }
-        Plan::of_request(storage, &self.request).await
+        let plan = Plan::of_request(storage, &request).await?;
+        drop(catalog);
+        let notes = notes(&plan, &location, &request).await;
+        Ok((location, plan, notes))
+    }
+
+    /// After a jump of the clock, the timestamp `to` that was computed from a date has older data than that date.
+    async fn check_clock(&self, storage: &Storage, to: u64) -> Result<()> {
+        let placement = &self.cluster.placement;
+        let newest = storage.newest(&|_| true).await?.map_or(0, |entry| entry.id);
+        let latest_ms = Timestamp(newest).physical_ms().max(placement.present_ms()?);
+        let Some(lead_ms) = clock_lead_ms(latest_ms, placement.wall_ms()) else { return Ok(()) };
+        refused(format!(
+            "cannot restore to a date or an age: timestamps are {} ahead of the clock; use --to {to} for a time from \
+             before they moved ahead or from `nokv backup list`, or about --to {} for a later time",
+            duration(lead_ms),
+            Timestamp(to).later(lead_ms).0
+        ))
     }
 
     /// Checks that there is something to restore, and that `old` versions are given up only for intact files.
@@ -254,6 +291,18 @@ impl<E: Engine> Call<E> {
         self.has_changed |= !is_refusal(&attached);
         Ok(Accepted::Running(id, attached?))
     }
+}
+
+/// Notes the timestamps of the raw keys and of the metadata, and the parent of a cluster that is restored as a whole.
+async fn add_older_parts(job: &mut RestoreJob, plan: &Plan, version: Version) -> Result<()> {
+    if job.mappings.iter().any(|it| it.raw || it.raw_v2) {
+        job.raw_ts = plan.raw_timestamp().await?;
+    }
+    if job.mappings.iter().any(|it| it.raw) {
+        job.metadata_ts = plan.metadata_ts;
+        job.parent = Some(plan.parent().await?).filter(|_| version.enables(Feature::Histories));
+    }
+    Ok(())
 }
 
 fn is_refusal<T>(result: &Result<T>) -> bool {

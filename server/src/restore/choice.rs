@@ -1,7 +1,7 @@
 //! Which backup a restore uses if none is named.
 //! Timestamps order only the backups of one history, so the user chooses unless one history has replaced the others.
 
-use nokv_backup::{Entry, Error, History, State, Storage};
+use nokv_backup::{Entry, Error, History, Owners, State, Storage};
 use nokv_engine::failpoint;
 
 use super::failpoints::MIX_HISTORIES;
@@ -28,6 +28,7 @@ pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments:
             let parent = |it: &History| if it.to < descent.restored_at { descent.restored_cluster } else { 0 };
             histories.retain(|it| !is_replaced(it, &later, parent(it), own));
         }
+        drop_guests(&mut histories, &storage.owners().await?, own);
     }
     if !failpoint::is_on(MIX_HISTORIES)
         && let Some(id) = choose(histories, named, moments)?
@@ -60,6 +61,13 @@ fn is_replaced(earlier: &History, later: &History, parent: u64, own: u64) -> boo
     is_successor && earlier.cluster_id != own && (earlier.cluster_id == parent || later.cluster_id == own)
 }
 
+/// A guest is a rehearsal if the owner has written after it. It is no candidate for the keys of another cluster either.
+fn drop_guests(histories: &mut Vec<History>, owners: &Owners, own: u64) {
+    let owned_to = histories.iter().filter(|it| !owners.is_guest(it.id)).map(|it| it.to).max().unwrap_or(0);
+    let has_own = histories.iter().any(|it| own != 0 && it.cluster_id == own);
+    histories.retain(|it| !owners.is_guest(it.id) || it.cluster_id == own || !has_own && it.to > owned_to);
+}
+
 fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) -> Result<Option<u64>> {
     if named != 0 {
         return match histories.iter().any(|it| it.id == named) {
@@ -73,6 +81,9 @@ fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) ->
         let reaching = Vec::from_iter(histories.iter().filter(|it| first <= it.to).map(|it| it.cluster_id));
         histories.retain(|it| first <= it.to || !reaching.contains(&it.cluster_id));
     }
+    // Of one cluster's histories that follow each other, the newest is the default.
+    let all = histories.clone();
+    histories.retain(|it| all.iter().all(|later| later.cluster_id != it.cluster_id || later.from <= it.to));
     if histories.len() <= 1 {
         return Ok(histories.first().map(|it| it.id));
     }
@@ -172,6 +183,9 @@ mod tests {
             assert_eq!(chosen(2, to), Ok(Some(2)));
         }
         assert!(chosen(4, 0).is_err());
+        assert_eq!(choose(histories[..2].into(), 0, (0, 0)), Ok(Some(2)), "the newest history of one cluster");
+        let of_a_copy = vec![History { to: 35, ..histories[0] }, histories[1]];
+        assert!(choose(of_a_copy, 0, (0, 0)).is_err(), "two histories of one cluster ran at the same time");
         let [first, second, other] = histories;
         assert_eq!(
             [(7, 0), (0, 8), (0, 0), (9, 7)].map(|(parent, own)| is_replaced(&first, &other, parent, own)),

@@ -10,6 +10,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `choice.rs`, `plan.rs`, `plan_model.rs` | which backup and which files; their test against a model |
+//! | `defaults.rs` | what a request means where it names no backup or timestamp, and the warnings about that |
 //! | `search.rs` | what the coordinator reads of those files itself |
 //! | `accept.rs` | requests, and the checks before the first change |
 //! | `mapping.rs` | which keys, and under which prefix |
@@ -28,6 +29,7 @@
 
 mod accept;
 mod choice;
+pub(crate) mod defaults;
 #[doc(hidden)]
 pub mod failpoints;
 mod forward;

@@ -129,6 +129,11 @@ impl Plan {
         self.chain.newest().timestamp
     }
 
+    /// The history of the location that is restored.
+    pub(super) fn history(&self) -> u64 {
+        self.chain.newest().cluster_id
+    }
+
     /// The timestamp of the restored state.
     pub fn timestamp(&self) -> u64 {
         self.timestamp

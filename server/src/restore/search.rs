@@ -67,7 +67,7 @@ impl Plan {
     }
 
     /// The value of a transactional key in the restored state.
-    pub(super) async fn get(&self, key: &Bytes) -> Result<Option<Bytes>> {
+    pub(crate) async fn get(&self, key: &Bytes) -> Result<Option<Bytes>> {
         self.check_log(key)?;
         let (mut files, mut newest) = (self.read_files(&[of_prefix(key.clone(), key.clone())], |_| true), None);
         while let Some((records, unread)) = files.try_next().await? {

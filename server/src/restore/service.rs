@@ -227,7 +227,7 @@ impl<E: Engine> RestoreCalls for RestoreService<E> {
         let (service, request_id) = (self.clone(), follower.request_id);
         let mut call = Call { service, cluster, request: request.into_inner(), caller, request_id, has_changed: false };
         Ok(Response::new(updates(|report| async move {
-            let result = match call.accept().await {
+            let result = match call.accept(&report).await {
                 Ok(Accepted::Preview(restore)) => Ok(restore),
                 Ok(Accepted::Running(id, job)) => follow(&call.cluster.placement, (id, job), follower, &report).await,
                 Err(error) => Err(error.into()),

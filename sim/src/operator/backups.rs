@@ -10,17 +10,21 @@ use super::promises::KEEP_S;
 use super::{Fallible, Story, histories};
 
 impl Story {
-    /// Only `--take-over` lets a cluster write to the location of another.
-    fn expect_owner(&mut self, take_over: bool, outcome: &Outcome) -> Fallible {
-        let id = self.addr().id;
+    /// Only `--take-over` lets a cluster write to the location of another, unless it was restored from a backup.
+    async fn expect_owner(&mut self, take_over: bool, outcome: &Outcome) -> Fallible {
+        let (id, is_guest) = (self.addr().id, outcome.is_ok() && self.may_be_guest(take_over).await?);
         let owners = &mut self.location_mut().owners;
         match outcome {
-            _ if owners.is_empty() || owners.contains(&id) => {}
+            _ if is_guest || owners.is_empty() || owners.contains(&id) => {}
             Ok(_) | Err(Failure::Unknown(_)) if take_over => _ = owners.insert(id),
             Ok(_) => return Err(format!("only its owner writes to a location: {id} is not in {owners:?}").into()),
             Err(_) => {}
         }
         Ok(())
+    }
+
+    async fn may_be_guest(&self, take_over: bool) -> Fallible<bool> {
+        Ok(!take_over && histories::may_be_guest(&self.addr().state().await?))
     }
 
     pub(super) async fn back_up(&mut self) -> Fallible {
@@ -30,9 +34,11 @@ impl Story {
         let request = histories::create(request, take_over);
         let create = async |call: Call| Ok(call.addr.operator.back_up(request.clone(), Some(call.request_id)).await?);
         let outcome = self.attempt(false, &|call| Box::pin(create(call))).await?;
-        self.expect_owner(take_over, &outcome)?;
+        self.expect_owner(take_over, &outcome).await?;
         if let Ok(id) = outcome {
-            self.location_mut().owners = [self.addr().id].into();
+            if !self.may_be_guest(take_over).await? {
+                self.location_mut().owners = [self.addr().id].into();
+            }
             self.audit_locations().await?;
             let location = self.location_mut();
             if !location.backups.contains_key(&id) && !location.spoiled.contains(&id) {
@@ -58,7 +64,7 @@ impl Story {
             Ok(deleted.await.map(|_| id)?)
         };
         let outcome = self.attempt(true, &|call| Box::pin(delete(call))).await?;
-        self.expect_owner(take_over, &outcome)?;
+        self.expect_owner(take_over, &outcome).await?;
         if !matches!(outcome, Err(Failure::Refused(_))) {
             self.location_mut().release(id, cascade);
         }
@@ -78,7 +84,7 @@ impl Story {
             Ok(sent.await.map(|_| 0)?)
         };
         let outcome = self.attempt(false, &|call| Box::pin(set(call))).await?;
-        if is_on { self.expect_owner(take_over, &outcome) } else { Ok(()) }
+        if is_on { self.expect_owner(take_over, &outcome).await } else { Ok(()) }
     }
 
     pub(super) async fn log(&mut self) -> Fallible {
@@ -109,6 +115,6 @@ impl Story {
             if refused.is_empty() { Ok(0) } else { Err(Failure::Refused(refused)) }
         };
         let outcome = self.attempt(false, &|call| Box::pin(change(call))).await?;
-        if is_on { self.expect_owner(take_over, &outcome) } else { Ok(()) }
+        if is_on { self.expect_owner(take_over, &outcome).await } else { Ok(()) }
     }
 }

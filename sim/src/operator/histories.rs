@@ -52,6 +52,11 @@ pub(super) fn commanded(state: &State) -> u64 {
     state.lineage().histories.iter().rfind(|it| !is_own(it)).map_or(0, |it| it.id)
 }
 
+/// True if the cluster may write beside the owner of a location, because it was restored from a backup.
+pub(super) fn may_be_guest(state: &State) -> bool {
+    state.lineage().histories.iter().any(|it| it.restored_from.is_some())
+}
+
 pub(super) async fn cluster_of(storage: &Storage, history: u64) -> Fallible<u64> {
     Ok(storage.owners().await?.cluster_of(history))
 }

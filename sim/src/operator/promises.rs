@@ -1,11 +1,11 @@
 //! What a location has listed as restorable, with the data that the model had at that moment. A promise holds until
-//! its backup is deleted, expires, or has a lost or damaged file; `restores.rs` redeems them.
+//! its backup or its log is deleted, expires, or has a lost or damaged file; `restores.rs` redeems them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_backup::{MemoryTarget, State, Storage, Summary, manifest_name};
+use nokv_backup::{MemoryTarget, State, Storage, Summary, Window, manifest_name};
 use nokv_client::Timestamp;
 use tokio::time::sleep;
 
@@ -150,24 +150,14 @@ impl Story {
         let too_early = || gone.iter().find(|(id, it)| !location.may_expire(**id, it, self.clock()));
         if too_early().is_some() {
             hit(BACKUP_EXPIRES_WHILE_IDLE);
-            // Retention reads its clock without a client, so the last known timestamp may be seconds old.
-            for cluster in &self.clusters {
-                let _ = cluster.client.timestamp().await;
-            }
+            self.read_clocks().await;
         }
         if let Some((id, _)) = too_early() {
             return Err(format!("{RULE}: backup {id} in {url} is gone").into());
         }
         Vec::from_iter(gone.into_iter().map(|(id, _)| *id)).into_iter().for_each(|id| location.release(id, false));
         let windows = storage.windows(&entries).await?;
-        for (id, promise) in &location.backups {
-            let is_listed = |at| {
-                windows.iter().any(|it| it.cluster_id == promise.summary.cluster_id && (it.from..=it.to).contains(at))
-            };
-            if let Some(at) = promise.moments.keys().find(|at| *at != id && !is_listed(*at)) {
-                return Err(format!("{RULE}: {at}, after backup {id} in {url}, is not in {windows:?}").into());
-            }
-        }
+        self.audit_moments(location, &windows).await?;
         for window in windows {
             let is_own = |state: &State| matches!(state, State::Complete(it) if it.cluster_id == window.cluster_id);
             let base = entries.iter().rfind(|it| it.id <= window.to && is_own(&it.state)).map_or(0, |it| it.id);
@@ -176,6 +166,40 @@ impl Story {
             }
         }
         Ok(())
+    }
+
+    /// The log of a backup that is kept may expire too, once a later backup restores the whole retention period.
+    async fn audit_moments(&self, location: &mut Location, windows: &[Window]) -> Fallible {
+        let mut lost = Vec::new();
+        for (&id, promise) in &location.backups {
+            let history = promise.summary.cluster_id;
+            let is_listed =
+                |at: &u64| windows.iter().any(|it| it.cluster_id == history && (it.from..=it.to).contains(at));
+            lost.extend(promise.moments.keys().filter(|at| **at != id && !is_listed(at)).map(|&at| (id, history, at)));
+        }
+        if !lost.is_empty() {
+            self.read_clocks().await;
+        }
+        for (id, history, at) in lost {
+            let is_old = |base: u64| Timestamp(base).later(KEEP_S * 1_000).physical_ms() <= self.clock().physical_ms();
+            let is_later = |base: u64, of: u64| at < base && of == history;
+            if !location.backups.iter().any(|(&base, it)| is_later(base, it.summary.cluster_id) && is_old(base)) {
+                return Err(
+                    format!("{RULE}: {at}, after backup {id} in {}, is not in {windows:?}", location.url).into()
+                );
+            }
+            if let Some(promise) = location.backups.get_mut(&id) {
+                promise.moments.remove(&at);
+            }
+        }
+        Ok(())
+    }
+
+    /// Retention reads its clock without a client, so the last known timestamp may be seconds old.
+    async fn read_clocks(&self) {
+        for cluster in &self.clusters {
+            let _ = cluster.client.timestamp().await;
+        }
     }
 
     /// A second after the newest timestamp that a client has drawn from any cluster.

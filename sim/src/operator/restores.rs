@@ -13,7 +13,7 @@ use nokv_server::restore::END_OF_LOG;
 use super::attempts::{Call, Failure, Outcome};
 use super::audit::is_open;
 use super::model::{Pairs, Tenant, is_mixture};
-use super::promises::{Location, States};
+use super::promises::{Location, Promise, States};
 use super::tenants::{BUCKET, Write, pairs_below};
 use super::{Fallible, Story, histories};
 use crate::jobs::{eventually, last_of};
@@ -70,10 +70,11 @@ impl Story {
         let Some((source, promised)) = self.choose_source() else { return Ok(()) };
         // An empty primary may have been fenced.
         let is_ready = self.addr().is_new && is_open(&self.addr().replication().await?);
-        let (must, backup) = (is_ready && promised.is_some(), source.backup);
+        let (must, backup, to) = (is_ready && promised.is_some(), source.backup, source.to);
+        let has_moment = |it: &Promise| to == 0 || it.moments.contains_key(&to);
         let tenants = Vec::from_iter(self.tenants.iter().map(|it| (*it, *it)));
         match self.restore(source, promised, &tenants).await? {
-            Err(Failure::Refused(why)) if must && self.location_mut().backups.contains_key(&backup) => {
+            Err(Failure::Refused(why)) if must && self.location_mut().backups.get(&backup).is_some_and(has_moment) => {
                 Err(format!("what is listed can be restored into a new cluster: {why}").into())
             }
             _ => Ok(()),

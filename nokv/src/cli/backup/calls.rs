@@ -4,23 +4,41 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use nokv_proto::nokvpb::ListBackupsRequest;
 use nokv_proto::nokvpb::backup_client::BackupClient;
+use nokv_proto::nokvpb::backup_policy_client::BackupPolicyClient;
+use nokv_proto::nokvpb::{ListBackupsRequest, ListBackupsResponse};
 use nokv_proto::version::Feature;
 use nokv_server::backup::DELETION_BEGUN;
 use nokv_transport::Channel;
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use super::command::{LocationArgs, OwnerArgs};
 use crate::cli::cluster::attempts::Attempts;
-use crate::cli::exit::Failure;
+use crate::cli::exit::{Failure, note};
 use crate::cli::region::args::ClusterArgs;
 
 /// Runs `call` on placement's leader, and again on the next one if that fails.
-pub(super) async fn on_leader<T>(
+pub(super) fn on_leader<T>(
     cluster: &ClusterArgs,
-    mut call: impl AsyncFnMut(BackupClient<Channel>) -> Result<T, Status>,
+    call: impl AsyncFnMut(BackupClient<Channel>) -> Result<T, Status>,
+) -> impl Future<Output = Result<T, Failure>> {
+    on_service(cluster, Feature::Backup, BackupClient::<Channel>::new, call)
+}
+
+/// As [`on_leader`], for `nokvpb.BackupPolicy`.
+pub(super) fn on_policy_leader<T>(
+    cluster: &ClusterArgs,
+    call: impl AsyncFnMut(BackupPolicyClient<Channel>) -> Result<T, Status>,
+) -> impl Future<Output = Result<T, Failure>> {
+    on_service(cluster, Feature::BackupPolicy, BackupPolicyClient::<Channel>::new, call)
+}
+
+async fn on_service<C, T>(
+    cluster: &ClusterArgs,
+    feature: Feature,
+    connect: fn(Channel) -> C,
+    mut call: impl AsyncFnMut(C) -> Result<T, Status>,
 ) -> Result<T, Failure> {
     let mut placement = cluster.placement()?;
     loop {
@@ -32,7 +50,7 @@ pub(super) async fn on_leader<T>(
             }
         };
         let began = Instant::now();
-        let status = match call(BackupClient::new(leader.channel())).await {
+        let status = match call(connect(leader.channel())).await {
             Ok(answer) => return Ok(answer),
             Err(status) => status,
         };
@@ -43,7 +61,7 @@ pub(super) async fn on_leader<T>(
                 );
             }
             Code::FailedPrecondition | Code::Aborted => return Err(Failure::refused(status.message())),
-            Code::Unimplemented => return Err(Failure::refused(Feature::Backup.refusal())),
+            Code::Unimplemented => return Err(Failure::refused(feature.refusal())),
             // The connection has broken.
             Code::Unknown | Code::Cancelled | Code::Internal => Status::unavailable(status.message()),
             _ => placement.link().explain(&leader, status),
@@ -70,22 +88,33 @@ pub(super) async fn change_on_leader<T>(
 
 impl OwnerArgs {
     /// Runs `command`. If it fails after it may have taken the location over, the exit code is 3.
+    /// If it succeeds in the location of another cluster, a note says so.
     pub(super) async fn run<T>(
         self,
         at: &LocationArgs,
         command: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let request = ListBackupsRequest { location: at.location.clone(), owner_only: true };
-        let is_denied = async || {
+        let look = async || {
             let listed = on_leader(&at.cluster, async |mut client| client.list_backups(request.clone()).await).await;
-            listed.map(|it| !it.get_ref().denied.is_empty())
+            listed.map(Response::into_inner)
         };
-        let takes_over = self.take_over && is_denied().await?;
+        let is_denied = |it: ListBackupsResponse| !it.denied.is_empty() || it.guest_of != 0;
+        let takes_over = self.take_over && is_denied(look().await?);
         let failure = match command.await {
             Err(failure) if takes_over => failure,
-            outcome => return outcome,
+            Err(failure) => return Err(failure),
+            Ok(answer) => {
+                if let Ok(ListBackupsResponse { guest_of: owner @ 1.., location, .. }) = look().await {
+                    note(&format!(
+                        "{location} belongs to cluster {owner}, so this cluster keeps its backups beside those of the \
+                         owner; if this cluster replaces the owner, add --take-over"
+                    ));
+                }
+                return Ok(answer);
+            }
         };
-        let verb = match is_denied().await {
+        let verb = match look().await.map(is_denied) {
             Ok(true) if matches!(failure.reason, Some("refused" | "not_found" | "exists")) => return Err(failure),
             Ok(false) => "has",
             _ => "may have",

@@ -64,7 +64,7 @@ fn to_json(it: &BackupInfo) -> Value {
     with_strings(&["history"], value)
 }
 
-fn intervals_json(intervals: &[BackupInterval]) -> Value {
+pub(super) fn intervals_json(intervals: &[BackupInterval]) -> Value {
     let to_json = |it: &BackupInterval| match it.history {
         0 => json!({ "from": it.from_ts, "to": it.to_ts }),
         history => json!({ "from": it.from_ts, "to": it.to_ts, "history": history }),
@@ -110,17 +110,25 @@ fn raw_note(ids: &[u64]) -> Option<String> {
 
 pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let request = ListBackupsRequest { location: args.at.location.clone(), owner_only: false };
-    let ListBackupsResponse { backups, mut windows, owner, history: current, denied } = match offline(args)? {
-        Some(storage) => nokv_server::backup::list(&storage).await.map_err(failure)?,
+    let listed = match offline(args)? {
+        Some(storage) => {
+            let listed = nokv_server::backup::list(&storage).await.map_err(failure)?;
+            ListBackupsResponse { location: args.at.location.trim_end_matches('/').to_owned(), ..listed }
+        }
         None => {
             let listed = on_leader(&args.at.cluster, async |mut client| client.list_backups(request.clone()).await);
             listed.await?.into_inner()
         }
     };
+    let ListBackupsResponse { backups, mut windows, owner, history: current, denied, location, newer_folders, .. } =
+        listed;
+    let newer = Vec::from_iter(newer_folders.iter().map(|folder| format!("{location}/{folder}")));
     if args.at.cluster.output.json {
         let backups: Vec<_> = backups.iter().map(to_json).collect();
         let ([owner, history], windows) = ([owner, current].map(NonZeroU64::new), intervals_json(&windows));
-        let value = json!({ "backups": backups, "windows": windows, "owner": owner, "history": history });
+        let value = json!({
+            "backups": backups, "windows": windows, "owner": owner, "history": history, "newer_locations": newer,
+        });
         return Ok(Answer::json(&with_strings(&["owner", "history"], value)));
     }
     let has_others = backups.iter().any(|it| ![0, current].contains(&history(it)));
@@ -151,7 +159,8 @@ pub(super) async fn list(args: &ReadArgs) -> Result<Answer, Failure> {
     let of_log = if args.offline { None } else { super::log::note_after(&args.at.cluster, newest).await };
     notes.extend(of_log.as_deref());
     let answer = Answer::ok(table(&backups) + &interval_lines("restorable", &windows));
-    Ok(answer.with_notes(notes))
+    let newer = newer.iter().map(|url| format!("{url} has newer backups; list them with --location {url}"));
+    Ok(answer.with_notes(notes).with_notes(newer))
 }
 
 pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
@@ -173,16 +182,17 @@ pub(super) async fn verify(args: &VerifyArgs) -> Result<Answer, Failure> {
             verified.await?
         }
     };
-    let VerifyBackupResponse { intact, damaged, problems, gaps, without_raw_keys, has_log, .. } = verified;
+    let VerifyBackupResponse { intact, damaged, problems, gaps, without_raw_keys, has_log, windows, .. } = verified;
     let value = json!({
         "intact": intact, "damaged": damaged, "problems": problems, "gaps": intervals_json(&gaps),
-        "without_raw_keys": without_raw_keys,
+        "without_raw_keys": without_raw_keys, "windows": intervals_json(&windows),
     });
     let value = with_strings(&["without_raw_keys"], value);
     let mut text: String = problems.iter().map(|problem| format!("{problem}\n")).collect();
     text += &interval_lines("the log has a gap", &gaps);
     let answer = said(at.cluster.output.json, format!("{text}files: {intact} intact, {damaged} unreadable"), &value);
     let mut notes = Vec::from_iter(raw_note(&without_raw_keys));
+    notes.extend(interval_lines("restorable", &windows).lines().map(str::to_owned));
     notes.extend(has_log.then(|| super::log::NO_RAW_KEYS.to_owned()));
     let answer = if at.cluster.output.json { answer } else { answer.with_notes(notes) };
     Ok(answer.with_exit(if damaged == 0 { Exit::Ok } else { Exit::Error }))

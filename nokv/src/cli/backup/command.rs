@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::log::{self, LogCommand};
-use super::{catalog, create, schedule};
+use super::{catalog, create, policy, schedule};
 use crate::cli::connect::block_on;
 use crate::cli::consent::ConsentArgs;
+use crate::cli::conventions::parse_duration;
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
@@ -22,6 +23,16 @@ pub(crate) struct BackupCommandArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum BackupCommand {
+    /// Enable full and incremental backups, the log backup and retention
+    ///
+    /// The command returns when the first backup is complete. Run it again to change the settings.
+    Enable(EnableArgs),
+    /// Show the times that can be restored, and check that every store can use the location
+    ///
+    /// The exit code is 1 if there is a problem.
+    Status(ClusterArgs),
+    /// Stop the schedule, the log backup and retention; the backups are kept
+    Disable(ClusterArgs),
     /// Back up the whole cluster
     ///
     /// Interrupting the command stops the backup; --resume continues it.
@@ -46,7 +57,7 @@ enum BackupCommand {
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct LocationArgs {
-    /// file:///DIR or s3://BUCKET/PREFIX, at or below a --backup-location of the nodes [default: their first]
+    /// An absolute path or s3://BUCKET/PREFIX [default: the cluster's location, or the nodes' first --backup-location]
     #[arg(long, value_name = "URL", default_value = "", hide_default_value = true)]
     pub(super) location: String,
     #[command(flatten)]
@@ -58,6 +69,34 @@ pub(super) struct OwnerArgs {
     /// Use a location that was replaced or belongs to another cluster. That cluster's backups then stop
     #[arg(long)]
     pub(super) take_over: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct EnableArgs {
+    /// The absolute path of a directory that is mounted on all nodes, or s3://BUCKET/PREFIX
+    #[arg(value_name = "LOCATION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) url: String,
+    /// Retention period, such as 7d. Any time within this period can be restored
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) keep: Duration,
+    /// Interval between backups
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_age)]
+    pub(super) every: Duration,
+    /// Interval between full backups; the other backups are incremental [default: 1d, or --every if that is longer]
+    #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+    pub(super) full_every: Option<Duration>,
+    /// Interval between uploads of the log, at most 60s. Commits since the last upload are lost with the cluster
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    pub(super) flush_interval: Duration,
+    /// Leave out users, roles and tokens
+    #[arg(long)]
+    pub(super) without_users: bool,
+    #[command(flatten)]
+    pub(super) owner: OwnerArgs,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -137,9 +176,12 @@ pub(super) struct ScheduleArgs {
     /// Interval between full backups; those in between are incremental [default: every backup is full]
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     pub(super) full_every: Option<Duration>,
-    /// Retention period, such as 7d. Scheduled backups that it does not need are deleted
+    /// Retention period, such as 7d. Older scheduled backups are deleted, except for the last two full backups
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     pub(super) keep: Duration,
+    /// Run all checks and show the backups that retention would delete, but change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
     /// Leave out users, roles and tokens
     #[arg(long)]
     pub(super) without_users: bool,
@@ -165,6 +207,8 @@ impl ScheduleCommand {
 impl BackupCommandArgs {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
+            BackupCommand::Enable(args) => args.cluster.output.json,
+            BackupCommand::Status(cluster) | BackupCommand::Disable(cluster) => cluster.output.json,
             BackupCommand::Create(args) => args.at.cluster.output.json,
             BackupCommand::List(args) => args.at.cluster.output.json,
             BackupCommand::Verify(args) => args.read.at.cluster.output.json,
@@ -177,11 +221,14 @@ impl BackupCommandArgs {
 
 pub(crate) fn run(args: &BackupCommandArgs) -> Result<Answer, Failure> {
     match &args.command {
+        BackupCommand::Enable(args) => block_on(Box::pin(policy::enable(args)))?,
+        BackupCommand::Status(cluster) => block_on(policy::status(cluster))?,
+        BackupCommand::Disable(cluster) => block_on(Box::pin(policy::disable(cluster)))?,
         BackupCommand::Create(args) => block_on(args.owner.run(&args.at, Box::pin(create::run(args))))?,
         BackupCommand::List(args) => block_on(catalog::list(args))?,
         BackupCommand::Verify(args) => block_on(catalog::verify(args))?,
         BackupCommand::Delete(args) => block_on(catalog::delete(args))?,
-        BackupCommand::Schedule(command @ ScheduleCommand::Set(args)) => {
+        BackupCommand::Schedule(command @ ScheduleCommand::Set(args)) if !args.dry_run => {
             block_on(args.owner.run(&args.at, Box::pin(schedule::run(command))))?
         }
         BackupCommand::Log(command @ LogCommand::Start(args)) => {

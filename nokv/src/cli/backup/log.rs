@@ -24,7 +24,9 @@ const NO_LATER_COMMITS: &str =
     "commits after the checkpoint are not in the log; to save them, run `nokv backup create`";
 /// How much longer than a flush interval `stop` waits for the last upload.
 const LAST_UPLOAD_MAX: Duration = Duration::from_secs(20);
-const POLL: Duration = Duration::from_millis(250);
+pub(super) const POLL: Duration = Duration::from_millis(250);
+/// The default of `--log-hold-max`.
+const HOLD_MAX: Duration = Duration::from_secs(48 * 3_600);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LogCommand {
@@ -117,6 +119,50 @@ async fn await_last_upload(cluster: &ClusterArgs) -> Result<u64, Failure> {
     Ok(now)
 }
 
+/// Makes the log backup run in `at`, whose location is in its normal form, and returns the start of the log.
+pub(super) async fn ensure_running(
+    at: LocationArgs,
+    flush_interval: Duration,
+    owner: OwnerArgs,
+) -> Result<u64, Failure> {
+    let start = StartArgs { from: None, flush_interval, log_hold_max: HOLD_MAX, owner, at };
+    let (cluster, wanted) = (start.at.cluster.clone(), start.request().task.unwrap_or_default());
+    let running = ask(&LogCommand::Status(cluster.clone())).await?.task.filter(|task| !task.stopped);
+    if let Some(task) = &running {
+        if task.target != wanted.target {
+            await_last_upload(&cluster).await?;
+        } else if task.flush_ms == wanted.flush_ms && !owner.take_over {
+            return Ok(task.start_ts);
+        }
+        ask(&LogCommand::Stop(cluster)).await?;
+    }
+    match ask(&LogCommand::Start(start)).await {
+        Ok(started) => Ok(started.task.map_or(0, |task| task.start_ts)),
+        Err(failure) if running.is_some() => Err(failure.after_change("the log backup is stopped; repeat the command")),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Stops the log backup if it is running or has failed. Returns a note if commits are missing from the log.
+pub(super) async fn ensure_stopped(cluster: &ClusterArgs) -> Result<Option<&'static str>, Failure> {
+    let task = ask(&LogCommand::Status(cluster.clone())).await?.task;
+    if task.is_none_or(|task| task.stopped && task.failure.is_empty()) {
+        return Ok(None);
+    }
+    let stop_ts = await_last_upload(cluster).await?;
+    let stopped = ask(&LogCommand::Stop(cluster.clone())).await?.task;
+    Ok(stopped.filter(|task| task.checkpoint < stop_ts).map(|_| NO_LATER_COMMITS))
+}
+
+/// The state of `task` in a word.
+pub(super) fn state_of(task: &LogBackupTask) -> &'static str {
+    match (task.stopped, task.failure.is_empty()) {
+        (false, _) => "running",
+        (true, true) => "stopped",
+        (true, false) => "failed",
+    }
+}
+
 pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
     let stop_ts = match command {
         LogCommand::Stop(cluster) => await_last_upload(cluster).await?,
@@ -124,11 +170,7 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
     };
     let LogBackupResponse { task, now, last_error, .. } = ask(command).await?;
     let task = task.ok_or_else(|| Failure::not_found("log backup").with_advice("run `nokv backup log start`"))?;
-    let (state, error) = match (task.stopped, task.failure.is_empty()) {
-        (false, _) => ("running", last_error.as_str()),
-        (true, true) => ("stopped", ""),
-        (true, false) => ("failed", task.failure.as_str()),
-    };
+    let (state, error) = (state_of(&task), if task.stopped { task.failure.as_str() } else { last_error.as_str() });
     let lag_s = Timestamp(now).physical_ms().saturating_sub(Timestamp(task.checkpoint).physical_ms()) / 1_000;
     let mut text = format!(
         "state:       {state}\nlocation:    {}\nstart:       {} ({})\ncheckpoint:  {} ({}, {lag_s} s ago)\n\
@@ -150,8 +192,8 @@ pub(super) async fn run(command: &LogCommand) -> Result<Answer, Failure> {
     let answer = said(command.cluster().output.json, text, &with_strings(&["start"], value));
     Ok(match command {
         LogCommand::Start(_) => answer.with_note(format!(
-            "a point-in-time restore needs a backup from the start of the log or later: see `nokv backup create`\n\
-             note: {NO_RAW_KEYS}"
+            "a point-in-time restore needs a backup from the start of the log or later; a schedule makes one at once, \
+             otherwise run `nokv backup create`\nnote: {NO_RAW_KEYS}"
         )),
         LogCommand::Stop(_) if task.checkpoint < stop_ts => answer.with_note(NO_LATER_COMMITS.to_owned()),
         LogCommand::Status(_) if task.stopped || !error.is_empty() => answer.with_exit(Exit::Error),

@@ -3,9 +3,10 @@
 //! | file | what |
 //! | --- | --- |
 //! | `command.rs` | the subcommands and their flags |
+//! | `policy.rs` | enable, status and disable |
 //! | `create.rs` | making a backup, and resuming it after a change of leader |
 //! | `catalog.rs` | list, verify and delete |
-//! | `schedule.rs` | the schedule |
+//! | `schedule.rs` | the schedule, and the preview of its retention |
 //! | `log.rs` | the log backup |
 //! | `calls.rs` | calls that take long, and their progress bar |
 
@@ -14,4 +15,5 @@ mod catalog;
 pub(super) mod command;
 mod create;
 mod log;
+mod policy;
 mod schedule;

@@ -7,7 +7,7 @@ use nokv_backup::{Error, MemoryTarget, State, Storage, manifest_name};
 use crate::{content, in_memory, key, log_content, verify_everything, write_sample, write_sample_log};
 
 /// The contents that replace the file `name`, starting with none.
-fn damages(target: &MemoryTarget, name: &str) -> Vec<Option<Bytes>> {
+pub fn damages(target: &MemoryTarget, name: &str) -> Vec<Option<Bytes>> {
     let file = target.file(name).unwrap();
     let mut damages = vec![None, Some([&file[..], &[0]].concat().into())];
     damages.extend((0..file.len()).map(|bytes| Some(file.slice(..bytes))));
@@ -70,6 +70,19 @@ async fn verify_and_reads_name_every_damaged_file() {
             target.set_file(name, Some(file));
         }
     }
+}
+
+#[tokio::test]
+async fn the_marker_of_the_policy_counts_whatever_its_content_is() {
+    let (target, storage) = in_memory(Some(key("a")));
+    write_sample(&storage).await;
+    storage.mark_policy().await.unwrap();
+    for damaged in damages(&target, "policy") {
+        target.set_file("policy", damaged.clone());
+        assert_eq!(storage.has_policy().await, Ok(damaged.is_some()));
+    }
+    target.set_down(true);
+    assert!(storage.has_policy().await.unwrap_err().is_retryable());
 }
 
 #[tokio::test]

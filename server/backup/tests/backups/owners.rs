@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use nokv_backup::{Claimant, Denied, Error, Listing, Manifest, MemoryTarget, Part, Storage, Target};
 use nokv_proto::history::{Cause, History};
+use nokv_proto::nokvpb::RestoredFrom;
 
 use crate::{in_memory, key, write_sample, write_sample_log};
 
@@ -48,6 +49,68 @@ async fn a_take_over_stops_the_former_owner_even_if_its_claim_arrives_late() {
     first.take_over = true;
     assert_eq!(claim(&storage, &mut first).await, Ok(9));
     assert_eq!(claim(&storage, &mut second).await, Err(Denied::Foreign(9)));
+}
+
+/// A cluster that was restored from the cluster `parent`.
+fn restored(cluster_id: u64, parent: u64) -> Claimant {
+    let mut cluster = cluster(cluster_id);
+    begin(&mut cluster, Cause::Restore, cluster_id * 100 + 1, 0);
+    let restored_from = Some(RestoredFrom { cluster_id: parent, ..RestoredFrom::default() });
+    cluster.lineage.histories.last_mut().unwrap().restored_from = restored_from;
+    cluster
+}
+
+#[tokio::test]
+async fn a_restored_cluster_writes_as_a_guest_until_it_takes_over_and_a_former_owner_never_does() {
+    let ((target, storage), mut owner, mut guest) = (in_memory(None), cluster(7), restored(8, 7));
+    for _ in 0..5 {
+        assert_eq!([claim(&storage, &mut owner).await, claim(&storage, &mut guest).await], [Ok(7), Ok(8)]);
+    }
+    let owners = storage.owners().await.unwrap();
+    assert_eq!((owners.current().unwrap().cluster_id, owners.is_guest(8), target.names().len()), (7, true, 4));
+    assert_eq!(claim(&storage, &mut restored(9, 5)).await, Err(Denied::Foreign(7)), "it is from another location");
+    guest.take_over = true;
+    assert_eq!(
+        [claim(&storage, &mut guest).await, claim(&storage, &mut owner).await],
+        [Ok(8), Err(Denied::Foreign(8))]
+    );
+    owner.take_over = true;
+    assert_eq!(
+        [claim(&storage, &mut owner).await, claim(&storage, &mut guest).await],
+        [Ok(7), Err(Denied::Foreign(7))]
+    );
+}
+
+#[tokio::test]
+async fn a_guest_does_not_become_the_owner_of_a_location_without_claims() {
+    let ((_, storage), mut guest) = (in_memory(None), restored(8, 7));
+    write_sample(&storage).await;
+    claim(&storage, &mut guest).await.unwrap();
+    let parts = vec![Part { replaces: true, ..Part::default() }];
+    storage.write_manifest(&Manifest { timestamp: 30, cluster_id: 8, parts, ..Manifest::default() }).await.unwrap();
+    claim(&storage, &mut guest).await.unwrap();
+    assert_eq!(storage.owners().await.unwrap().current(), None);
+}
+
+#[tokio::test]
+async fn another_key_or_none_cannot_write_even_if_the_last_claim_is_damaged() {
+    let keys = [None, Some(key("a")), Some(key("b"))];
+    for (recorded, first_key) in keys.iter().enumerate() {
+        let ((target, storage), mut cluster) = (in_memory(first_key.clone()), cluster(7));
+        for _ in 0..2 {
+            claim(&storage, &mut cluster).await.unwrap();
+        }
+        let owners = storage.owners().await.unwrap();
+        let name = owners.last_file().unwrap();
+        for content in crate::damage::damages(&target, &name).into_iter().chain([target.file(&name)]) {
+            target.set_file(&name, content);
+            for (used, key) in keys.iter().enumerate() {
+                let claimed = Storage::new(storage.target.clone(), key.clone()).claim_for(&owners, &cluster).await;
+                let is_refused = claimed.as_ref().is_err_and(|error| error.to_string().contains("--backup-key-file"));
+                assert_eq!((claimed.is_ok(), is_refused), (used == recorded, used != recorded), "{claimed:?}");
+            }
+        }
+    }
 }
 
 #[tokio::test]

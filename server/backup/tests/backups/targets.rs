@@ -5,7 +5,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::sync::Arc;
 
-use nokv_backup::{DirectoryTarget, Error, Listing, Locations, MemoryTarget, Record, Storage, Target, Window};
+use nokv_backup::{
+    DirectoryTarget, Error, Listing, Location, Locations, MemoryTarget, Record, S3Settings, Storage, Target, Window,
+};
 
 use crate::{content, key, log_content, verify_everything, write_sample, write_sample_log};
 
@@ -27,6 +29,7 @@ async fn targets_agree() {
         assert_eq!(target.find("a/b/c").await, Err(Error::NotFound { file: "a/b/c".into() }));
         assert_eq!(target.find("a/d").await, Ok(()));
         assert_eq!(target.list("a").await.unwrap().folders, [""; 0]);
+        assert_eq!(target.list("").await.unwrap(), Listing { files: vec!["ab".into()], folders: vec!["a".into()] });
         assert!(matches!(target.put("../x", "".into()).await, Err(Error::Refused(_))));
     }
 }
@@ -43,6 +46,26 @@ async fn only_allowed_locations_are_opened() {
         assert!(!locations.open(url).unwrap_err().to_string().contains("secret"), "{url}");
     }
     assert!(Locations::default().open("").is_err());
+}
+
+#[tokio::test]
+async fn an_unrestricted_node_opens_only_backup_files_and_begins_only_in_an_empty_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let locations = Locations::unrestricted(|location: &Location| location.target(&S3Settings::default()), None);
+    let open = |name: &str| locations.open(directory.path().join(name).to_str().unwrap()).unwrap();
+    for folder in ["empty/lost+found", "used", "data/empty"] {
+        fs::create_dir_all(directory.path().join(folder)).unwrap();
+    }
+    for file in ["used/notes", "data/NOKV"] {
+        fs::write(directory.path().join(file), "").unwrap();
+    }
+    for (name, reason) in [("missing", "does not exist"), ("used", "is not empty"), ("data/empty", "data directory")] {
+        assert!(open(name).objection().await.unwrap().is_some_and(|it| it.contains(reason)), "{name}");
+    }
+    assert!(matches!(open("used").target.get("notes").await, Err(Error::Refused(_))));
+    assert_eq!(open("empty").objection().await, Ok(None));
+    write_sample(&open("empty")).await;
+    assert_eq!(open("empty").objection().await, Ok(None), "it is a location now");
 }
 
 fn sample(name: &str) -> Storage {

@@ -14,8 +14,8 @@ use nokv_proto::version::Feature;
 use tonic::{Request, Response, Status};
 
 use super::holds::USER_TTL_MAX_S;
-use crate::backup::BackupError;
 use crate::backup::owner::{Owner, history_of};
+use crate::backup::{BackupError, locate};
 use crate::placement::Placement;
 use crate::service::RequestScope;
 
@@ -43,11 +43,11 @@ impl<E: Engine> FeedStateService<E> {
         if placement.look(|it| it.state.replication().role() == Role::Standby)? {
             return Ok(Err((ErrorCode::ReadOnly, "a standby has no log backup; start it on the primary".to_owned())));
         }
-        let resolved = host.locations.lock().resolve(&asked.target).map(|location| location.to_string());
-        let target = resolved.and_then(|target| host.locations.lock().open(&target).map(|storage| (target, storage)));
+        let locations = host.locations.lock().clone();
+        let target = locate(placement, &locations, &asked.target);
         let (target, storage) = match (version.require(Feature::LogBackup), target) {
             (Err(disabled), _) => return Ok(Err((ErrorCode::Refused, disabled.to_string()))),
-            (_, Err(error)) => return Ok(Err((ErrorCode::Refused, error.to_string()))),
+            (_, Err(error)) => return refuse(error),
             (Ok(()), Ok(target)) => target,
         };
         let catalog = host.catalog(&target);

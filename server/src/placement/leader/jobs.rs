@@ -85,6 +85,11 @@ impl<E: Engine> Placement<E> {
         self.look(|leader| leader.allocator.lock().present_ms(self.reading()))
     }
 
+    /// The time by this machine's clock.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        self.reading().wall_ms
+    }
+
     pub(crate) fn job_host(&self) -> &JobHost {
         &self.inner.job_host
     }

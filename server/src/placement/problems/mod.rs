@@ -90,7 +90,7 @@ impl<E: Engine> Placement<E> {
             }
             problems.extend(recovery_problem(state).into_iter().chain(replacement_problem(state)));
             problems.extend(self.inner.handshake.get().and_then(|handshake| handshake.second_cluster()));
-            problems.extend(state.job_problems(present_ms));
+            problems.extend(state.job_problems(present_ms).into_iter().chain(self.job_host().problems()));
             if !failpoint::is_on(HIDE_INCOMPLETE_STANDBY) {
                 let (record, is_held) = (state.replication(), state.replication_hold(present_ms).is_some());
                 problems.extend(replication::problem(record, replication_lag_ms(record, present_ms), is_held));

@@ -30,6 +30,7 @@ pub(super) fn needs_of(path: &str) -> Option<Needs> {
         "pb.TinyKv" => go_client(method),
         "pb.PD" => matches!(method, "GetRegionByKey" | "AllocID" | "Tso").then_some(Needs::User),
         "nokvpb.Backup" => backup(method),
+        "nokvpb.BackupPolicy" => matches!(method, "GetBackupStatus" | "PreviewBackupSchedule").then_some(ADMIN),
         "nokvpb.LogExport" => (method == "ExportLog").then_some(Needs::Node),
         "nokvpb.Admin" => admin(method),
         "nokvpb.Placement" => our_placement(method),

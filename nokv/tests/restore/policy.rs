@@ -1,0 +1,292 @@
+//! `nokv backup enable`, `status` and `disable`, and the defaults of `nokv restore`: the drills of the manual, and the
+//! mistakes with locations, keys, retention periods and clocks that must not cost data.
+
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use nokv_backup::{DirectoryTarget, Manifest, Part, Storage};
+use nokv_percolator::Timestamp;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::checks::refuses;
+use super::jobs::{does, put, until_logged, words};
+use crate::harness::{Node, until};
+
+/// A directory for nodes, and the path of an empty directory for backups in it.
+fn site() -> (TempDir, String) {
+    let dir = TempDir::new().unwrap();
+    let backups = dir.path().join("backups");
+    fs::create_dir(&backups).unwrap();
+    let path = backups.to_str().unwrap().to_owned();
+    (dir, path)
+}
+
+fn start(dir: &TempDir, name: &str, flags: &[&str]) -> Node {
+    let node = Node::start(&dir.path().join(name), flags);
+    does(&node, "backup schedule show");
+    node
+}
+
+fn enable(path: &str) -> String {
+    format!("backup enable {path} --keep 7d --flush-interval 1s")
+}
+
+/// The standard error of a command that must succeed.
+#[track_caller]
+fn notes(node: &Node, line: &str) -> String {
+    let (code, out, err) = node.run(&words(line));
+    assert_eq!(code, 0, "{line}: {out}{err}");
+    err
+}
+
+fn keys(node: &Node) -> Vec<String> {
+    node.does(&words("scan")).lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect()
+}
+
+fn complete(node: &Node) -> Vec<Value> {
+    let list = does(node, "backup list");
+    list["backups"].as_array().unwrap().iter().filter(|it| it["state"] == "complete").cloned().collect()
+}
+
+/// Makes at least four scheduled full backups, and removes the schedule.
+fn fill(node: &Node) -> Vec<Value> {
+    does(node, "backup schedule set --every 1s --keep 1d");
+    until("four backups", || complete(node).len() >= 4);
+    does(node, "backup schedule set --every 1d --keep 1d");
+    until("the last backup", || does(node, "backup schedule show")["last_backup"].is_u64());
+    does(node, "backup schedule remove");
+    complete(node)
+}
+
+#[test]
+fn all_data_is_lost_twice_and_a_restore_without_options_loses_nothing() {
+    let (dir, path) = site();
+    let first = start(&dir, "first", &[]);
+    assert_eq!(first.run(&words("backup status")).0, 1);
+    put(&first, "a");
+    let status = first.does(&words(&enable(&path)));
+    assert!(status.starts_with("restorable:  from ") && status.ends_with("no problems found\n"), "{status}");
+    let written = put(&first, "b");
+    until("the status", || first.json(&words("backup status"))["restorable"][0]["to"].as_u64() >= Some(written));
+    drop(first);
+
+    let second = start(&dir, "second", &[]);
+    assert!(notes(&second, &format!("restore {path}")).contains("--take-over"));
+    assert_eq!(keys(&second), ["a", "b"]);
+    refuses(&second, &enable(&path), "belongs to cluster");
+    does(&second, &format!("{} --take-over", enable(&path)));
+    put(&second, "c");
+    does(&second, "backup disable");
+    assert_eq!(second.json(&words("backup status"))["log_state"], "stopped");
+    drop(second);
+
+    let third = start(&dir, "third", &[]);
+    does(&third, &format!("restore {path}"));
+    assert_eq!(keys(&third), ["a", "b", "c"]);
+}
+
+#[test]
+fn a_mistaken_deletion_is_undone_to_the_original_keys() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &[]);
+    does(&node, &enable(&path));
+    let [_, before] = ["orders/1", "orders/2"].map(|key| put(&node, key));
+    does(&node, "delete --prefix orders/");
+    until_logged(&node, put(&node, "orders/3"));
+    let later = dir.path().join("later.nokv");
+    node.does(&words(&format!("export {} --prefix orders/", later.display())));
+    does(&node, "delete --prefix orders/");
+    does(&node, &format!("restore --prefix orders/ --to {before}"));
+    node.does(&words(&format!("load {}", later.display())));
+    assert_eq!(keys(&node), ["orders/1", "orders/2", "orders/3"]);
+    let written = put(&node, "orders/4");
+    until("the restored keys are backed up", || {
+        let status = node.json(&words("backup status"));
+        status["restorable"].as_array().unwrap().last().unwrap()["to"].as_u64() >= Some(written)
+    });
+}
+
+#[test]
+fn enable_rejects_an_unsuitable_directory_and_a_period_below_the_interval() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &[]);
+    refuses(&node, &enable(&format!("{path}/missing")), "does not exist");
+    refuses(&node, &enable(dir.path().to_str().unwrap()), "is not empty");
+    refuses(&node, &format!("backup create --location {}/data", dir.path().display()), "inside a data directory");
+    refuses(&node, &enable("backups"), "expected an absolute path");
+    refuses(&node, &format!("backup enable {path} --keep 6m"), "m means minutes");
+    does(&node, &format!("{} --dry-run", enable(&path)));
+    assert_eq!(Path::new(&path).read_dir().unwrap().count(), 0);
+    let listed = start(&dir, "listed", &["--backup-location", &format!("{path}/own")]);
+    refuses(&listed, &enable(&path), "is not allowed");
+}
+
+#[test]
+fn a_restore_from_an_older_location_names_the_later_log_and_the_newer_folder() {
+    let (dir, path) = site();
+    let flags = ["--backup-location", path.as_str()];
+    let first = start(&dir, "first", &flags);
+    does(&first, "backup log start --flush-interval 1s");
+    put(&first, "a");
+    does(&first, "backup create");
+    until_logged(&first, put(&first, "b"));
+    drop(first);
+
+    let second = start(&dir, "second", &flags);
+    for line in ["restore --dry-run", "restore"] {
+        assert!(notes(&second, line).contains("the log backup continues to"), "{line}");
+    }
+    assert_eq!(keys(&second), ["a"]);
+    does(&second, &format!("backup schedule set --every 1d --keep 7d --location {path}/own"));
+    let own = until("a backup", || does(&second, "backup schedule show")["last_backup"].as_u64().ok_or("none"));
+    assert_eq!(complete(&second)[0]["id"], own, "the cluster's own location is the default");
+
+    let third = start(&dir, "third", &flags);
+    for line in ["backup list", "restore --to latest --dry-run"] {
+        assert!(notes(&third, line).contains(&format!("{path}/own has newer")), "{line}");
+    }
+}
+
+#[test]
+fn a_rehearsal_writes_beside_the_owner_and_neither_deletes_nor_replaces_its_backups() {
+    let (dir, path) = site();
+    let [owner, rehearsal, new] =
+        ["owner", "rehearsal", "new"].map(|it| start(&dir, it, &["--backup-location", &path]));
+    put(&owner, "a");
+    let first = does(&owner, "backup create")["id"].clone();
+    does(&rehearsal, "restore");
+    put(&rehearsal, "test");
+    assert!(notes(&rehearsal, "backup create").contains("belongs to cluster"));
+    refuses(&rehearsal, &format!("backup delete {first}"), "--take-over");
+    put(&owner, "b");
+    assert!(!notes(&owner, "backup create").contains("belongs to cluster"));
+    assert!(notes(&new, "restore").contains("this restore uses history"));
+    assert_eq!(keys(&new), ["a", "b"]);
+    does(&rehearsal, &format!("backup delete {}", complete(&rehearsal)[1]["id"]));
+}
+
+#[test]
+fn a_new_history_and_a_new_log_get_a_backup_at_once_and_the_newest_history_is_restored() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &["--backup-location", &path]);
+    put(&node, "a");
+    does(&node, "backup schedule set --every 1d --keep 7d");
+    until("the first backup", || complete(&node).len() == 1);
+    put(&node, "b");
+    node.does(&words("recover rewound"));
+    until("a backup of the new history", || complete(&node).len() >= 2);
+    does(&node, "backup log start --flush-interval 1s");
+    until("a backup that the log continues", || does(&node, "backup list")["windows"][0].is_object());
+
+    let (backups, new) = (complete(&node), start(&dir, "new", &["--backup-location", &path]));
+    let generation = node.json(&words("cluster status"))["history"]["id"].as_str().unwrap().to_owned();
+    let chosen = |flags: &str| does(&new, &format!("restore --dry-run{flags}"))["backup"].clone();
+    assert_eq!(chosen(&format!(" --history {}", backups[0]["history"])), backups[0]["id"]);
+    for flags in [String::new(), format!(" --history {generation}")] {
+        assert_eq!(chosen(&flags), backups[backups.len() - 1]["id"], "{flags}");
+    }
+}
+
+#[test]
+fn a_node_that_joins_needs_no_flag_and_one_with_another_key_is_reported() {
+    let (dir, path) = site();
+    let first = start(&dir, "first", &["--backup-location", &path]);
+    put(&first, "a");
+    does(&first, "backup schedule set --every 1d --keep 7d");
+    until("the first backup", || complete(&first).len() == 1);
+    let _second = start(&dir, "second", &["--join", &first.address]);
+    does(&first, "backup create");
+    let key = dir.path().join("key");
+    fs::write(&key, "5".repeat(64)).unwrap();
+    let _third = start(&dir, "third", &["--join", &first.address, "--backup-key-file", key.to_str().unwrap()]);
+    for line in ["backup status", "cluster status"] {
+        until(line, || {
+            let (code, out, _) = first.run(&words(line));
+            code == 1 && out.contains("a store cannot use the backup location")
+        });
+    }
+}
+
+#[test]
+fn a_changed_or_missing_key_stops_the_backups_and_is_reported() {
+    let (dir, path) = site();
+    let [kept, other] = ["1", "2"].map(|digit| {
+        let file = dir.path().join(digit);
+        fs::write(&file, digit.repeat(64)).unwrap();
+        file.to_str().unwrap().to_owned()
+    });
+    let node = start(&dir, "data", &["--backup-key-file", &kept]);
+    let fingerprint = does(&node, &enable(&path))["key_fingerprint"].as_str().unwrap().to_owned();
+    drop(node);
+    for flags in [vec!["--backup-key-file", other.as_str()], vec![]] {
+        let node = start(&dir, "data", &flags);
+        refuses(&node, "backup create", &format!("is written with key {fingerprint}"));
+        let (code, out, _) = node.run(&words("backup status"));
+        assert!(code == 1 && out.contains(&fingerprint), "{out}");
+    }
+    let node = start(&dir, "data", &["--backup-key-file", &kept]);
+    until_logged(&node, put(&node, "a"));
+    does(&node, "backup verify");
+}
+
+#[test]
+fn a_shorter_retention_period_is_previewed_keeps_two_full_backups_and_leaves_events() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &["--backup-location", &path]);
+    put(&node, "a");
+    let ids = |backups: &[Value]| Vec::from_iter(backups.iter().map(|it| it["id"].clone()));
+    let all = ids(&fill(&node));
+    let ((expired, kept), shorten) = (all.split_at(all.len() - 2), "backup schedule set --every 1d --keep 1s");
+    assert_eq!(does(&node, &format!("{shorten} --dry-run"))["backups"].as_array().unwrap(), expired);
+    refuses(&node, &format!("backup enable {path} --every 1s --keep 1s"), "add --yes");
+    assert_eq!(ids(&complete(&node)), all);
+    assert!(notes(&node, shorten).contains(&format!("retention deletes {} backups", expired.len())));
+    until("retention", || ids(&complete(&node)) == kept);
+    until("the events", || {
+        let events = node.does(&words("cluster events --kind backup"));
+        expired.iter().all(|id| events.contains(&format!("backup {id} in file://{path} deleted by retention")))
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_made_while_a_store_verifies_a_file_for_retention() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &["--backup-location", &path]);
+    let large = Vec::from_iter(std::iter::repeat_with(rand::random::<u8>).take(1_500_000));
+    node.client().put("large", large).await.unwrap();
+    let backups = fill(&node);
+    let data = Path::new(&path).join(format!("backups/{}/data", backups[backups.len() - 2]["id"]));
+    let (file, aside) = (data.read_dir().unwrap().next().unwrap().unwrap().path(), dir.path().join("aside"));
+    fs::rename(&file, &aside).unwrap();
+    nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    does(&node, "backup schedule set --every 1d --keep 1s");
+    // The pipe can be opened for writing only while it is being read.
+    let open = || OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(&file);
+    let pipe = until("the verification", open);
+    does(&node, "backup create");
+    assert_eq!(complete(&node)[0]["id"], backups[0]["id"]);
+    // The store finds an empty file, so the placement leader reads the file itself.
+    fs::rename(&aside, &file).unwrap();
+    drop(pipe);
+    until("retention", || complete(&node)[0]["id"] != backups[0]["id"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_date_is_rejected_and_reported_while_timestamps_are_ahead_of_the_clock() {
+    let (dir, path) = site();
+    let timestamp = Timestamp::compose((UNIX_EPOCH.elapsed().unwrap().as_secs() + 8 * 3_600) * 1_000, 0).0;
+    let manifest =
+        Manifest { timestamp, parts: vec![Part { replaces: true, ..Part::default() }], ..Manifest::default() };
+    Storage::new(Arc::new(DirectoryTarget::new(&path)), None).write_manifest(&manifest).await.unwrap();
+    let node = start(&dir, "data", &["--backup-location", &path]);
+    for moment in ["5s", "2026-01-31T12:00:00.5Z"] {
+        refuses(&node, &format!("restore --to {moment}"), "timestamps are 8 hours ahead of the clock");
+    }
+    does(&node, &format!("restore --to {timestamp}"));
+    assert!(node.run(&["doctor"]).1.contains("warning: clock: timestamps are 8 hours ahead"));
+    assert!(node.run(&words("backup status")).2.contains("timestamps are 8 hours ahead"));
+}

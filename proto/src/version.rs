@@ -105,8 +105,6 @@ features! {
     JointMoves = (0, 5, "moving a replica by a joint change"),
     /// The service `nokvpb.Scheduling`.
     RegionPause = (0, 5, "pausing the scheduling of a region"),
-    /// The value `NO_LEASE` in a request to `nokvpb.Confirmation`.
-    ModeWithoutLease = (0, 5, "requesting the replication mode without a lease"),
     /// The service `nokvpb.BackupPolicy`, field 6 of the schedule, a location's file `policy` and its guests' claims.
     BackupPolicy = (0, 5, "the backup policy"),
 }

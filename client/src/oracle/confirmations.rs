@@ -158,14 +158,22 @@ impl Confirmations {
         Some(self.is_required(now).await? || self.known.borrow().has_standby)
     }
 
-    /// Requests the mode from placement, unless a request is in flight. Also requests a lease if `renews_lease` is set,
-    /// or if no lease was received yet. Stores use this method.
+    /// Requests the mode and a new lease from placement, unless a request is in flight. Stores use this method.
     #[doc(hidden)]
-    pub async fn refresh(&self, renews_lease: bool) {
+    pub async fn refresh(&self) {
+        self.refresh_with(ConfirmationRequest::default()).await;
+    }
+
+    /// Like [`Self::refresh`], but requests a lease only if none was received yet.
+    #[doc(hidden)]
+    pub async fn refresh_mode(&self) {
+        let without_lease = !self.known.borrow().acknowledge.is_zero();
+        self.refresh_with(ConfirmationRequest { without_lease, ..ConfirmationRequest::default() }).await;
+    }
+
+    async fn refresh_with(&self, request: ConfirmationRequest) {
         // The mutex is not held during this request, so that a hung request cannot delay commits.
         let changes = self.known.subscribe();
-        let wait = if renews_lease || self.known.borrow().acknowledge.is_zero() { Wait::None } else { Wait::NoLease };
-        let request = ConfirmationRequest { wait: wait.into(), known_ts: 0 };
         let is_idle = self.turn.try_lock().is_ok();
         if is_idle
             && let Ok(response) = self.send(request).await
@@ -228,7 +236,7 @@ impl Confirmations {
     /// # Errors
     /// Placement did not respond.
     pub async fn watch_demand(&self) -> Result<ConfirmationResponse, OracleError> {
-        self.send(ConfirmationRequest { wait: Wait::Demand.into(), known_ts: 0 }).await
+        self.send(ConfirmationRequest { wait: Wait::Demand.into(), ..ConfirmationRequest::default() }).await
     }
 
     async fn ask_until_known(&self, commit_ts: Timestamp) -> Result<(), Unconfirmed> {
@@ -248,7 +256,7 @@ impl Confirmations {
     /// Sends one request and returns whether commits must wait for the standby. The caller must hold the mutex.
     async fn ask(&self, wait: Wait) -> Option<bool> {
         let known_ts = self.known.borrow().acknowledge.0;
-        match self.send(ConfirmationRequest { wait: wait.into(), known_ts }).await {
+        match self.send(ConfirmationRequest { wait: wait.into(), known_ts, without_lease: false }).await {
             Ok(response) => {
                 self.known.send_modify(|known| known.take(&response));
                 Some(response.required)

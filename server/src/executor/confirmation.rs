@@ -219,10 +219,11 @@ impl<E: Engine> Executor<E> {
         let Some(confirmations) = &self.semi_sync.confirmations else { return };
         loop {
             // A lease costs placement a timestamp, so an idle store without a standby lets its lease expire.
-            let renews_lease = self.semi_sync.is_lease_used.swap(false, Ordering::Relaxed)
-                || self.has_standby()
-                || self.raftstore.cluster_version().require(Feature::ModeWithoutLease).is_err();
-            confirmations.refresh(renews_lease).await;
+            if self.semi_sync.is_lease_used.swap(false, Ordering::Relaxed) || self.has_standby() {
+                confirmations.refresh().await;
+            } else {
+                confirmations.refresh_mode().await;
+            }
             if self.awaits_standby() {
                 let mut unmarked = self.raftstore.leader_regions();
                 unmarked.retain(|region| !self.is_marked(*region));

@@ -2,7 +2,7 @@
 //! place is never a success. Where there is no standby, none waits.
 
 use futures_util::future::{BoxFuture, FutureExt as _};
-use nokv_client::{ConfirmationSource, OracleError, TimestampOracle};
+use nokv_client::{ConfirmationSource, Confirmations, OracleError, TimestampOracle};
 use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
 use nokv_proto::version::Version;
@@ -66,9 +66,9 @@ async fn without_placement_only_a_marked_region_holds_its_commits() {
     executor.write(&context(1), &commit).await.unwrap().unwrap();
 }
 
-/// Placement of a cluster without a standby. It reports the kind of each request.
+/// Placement of a cluster without a standby. It reports whether each request asks for a lease.
 #[derive(Clone)]
-struct Reporting(UnboundedSender<Wait>);
+struct Reporting(UnboundedSender<bool>);
 
 impl TimestampOracle for Reporting {
     fn timestamps(&self, _: u32) -> BoxFuture<'_, Result<Timestamp, OracleError>> {
@@ -82,8 +82,8 @@ impl TimestampOracle for Reporting {
 
 impl ConfirmationSource for Reporting {
     fn ask(&self, request: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>> {
-        self.0.send(request.wait()).unwrap();
-        let acknowledge_ts = if request.wait() == Wait::NoLease { 0 } else { 100 };
+        self.0.send(!request.without_lease).unwrap();
+        let acknowledge_ts = if request.without_lease { 0 } else { 100 };
         std::future::ready(Ok(ConfirmationResponse { acknowledge_ts, ..Default::default() })).boxed()
     }
 }
@@ -91,17 +91,27 @@ impl ConfirmationSource for Reporting {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_standby_only_a_store_that_commits_renews_its_lease() {
     let (rig, (sender, mut requests)) = (Rig::start(ExecutorOptions::default()).await, unbounded_channel());
-    rig.raftstore.cluster_version().assume(Version::CURRENT);
     let owner = rig.executor.clone().with_oracle(Arc::new(Reporting(sender)));
     let check = async {
-        assert_eq!([requests.recv().await, requests.recv().await], [Some(Wait::None), Some(Wait::NoLease)]);
+        assert_eq!([requests.recv().await, requests.recv().await], [Some(true), Some(false)]);
         let executor = holding_commits(&owner);
         assert!(executor.hold_response(RegionId(1), Some(Timestamp(7))).await.is_ok());
-        assert_eq!([requests.recv().await, requests.recv().await], [Some(Wait::None), Some(Wait::NoLease)]);
+        assert_eq!([requests.recv().await, requests.recv().await], [Some(true), Some(false)]);
     };
     tokio::select! {
         biased;
         () = check => {}
         () = owner.follow_mode() => panic!("the store no longer fetches the mode"),
     }
+}
+
+#[tokio::test]
+async fn refresh_and_wait_are_as_in_release_0_4() {
+    let (sender, mut requests) = unbounded_channel();
+    let confirmations = Confirmations::new(Arc::new(Reporting(sender)));
+    for _ in 0..2 {
+        confirmations.refresh().await;
+        assert_eq!(requests.recv().await, Some(true));
+    }
+    assert!(Wait::try_from(3).is_err(), "programs match this enum exhaustively");
 }

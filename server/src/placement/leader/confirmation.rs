@@ -149,11 +149,10 @@ impl<E: Engine> Placement<E> {
                     host.stalls.inc();
                 }
             }
-            Wait::NoLease => return Ok(first),
             Wait::Progress | Wait::None => {}
         }
         let before = terms()?;
-        if before.required {
+        if before.required || request.without_lease {
             return Ok(before);
         }
         let lease = Timestamp(self.timestamps(1).await?).later(MODE_LEASE_MS);

@@ -265,10 +265,10 @@ fn the_plan_names_a_log_backup_that_has_more_than_the_survivor() {
 
     let file = cluster.path("plan.json").display().to_string();
     for words in [&["recover", "plan", "--out", &file][..], &["recover", "apply", "--dry-run"][..]] {
-        until("the comparison", || {
+        until("the advice", || {
             let (_, out, said) = cluster.run(2, words);
             let to = out.split(" --to ").nth(1).and_then(|rest| rest.split('`').next()?.parse::<u64>().ok());
-            if to >= late && out.contains("only in the log backup") { Ok(()) } else { Err(out + &said) }
+            if to >= late && out.contains("the survivors may lack") { Ok(()) } else { Err(out + &said) }
         });
     }
 }

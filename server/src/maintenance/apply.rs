@@ -119,16 +119,6 @@ impl Cluster for Calls<'_> {
 }
 
 impl Situation {
-    /// The newest commit that a survivor has applied in the ranges to recover; 0 if there is none. The survivors read
-    /// all commit records of these ranges.
-    pub async fn newest_commit(&self) -> Result<u64, Error> {
-        let (calls, mut newest) = (Calls { situation: self, on_step: &|_| {} }, 0);
-        for (store, range) in &self.kept_ranges {
-            newest = calls.newest_commit(*store, range.clone()).await.map_err(Error::failed)?.max(newest);
-        }
-        Ok(newest)
-    }
-
     /// Runs the recovery as the owner of its job, until it ends or `interruption` gives a reason to stop.
     /// `request_id` is a random number.
     pub async fn apply(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use nokv_proto::nokvpb::change_recovery_request::Step;
 use nokv_proto::nokvpb::replica_report::State as ReplicaState;
-use nokv_proto::nokvpb::{Fence, FencedStore, RecoveryRange, RegionRecovery, StoreReport};
+use nokv_proto::nokvpb::{Fence, FencedStore, StoreReport};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -65,8 +65,6 @@ pub struct Situation {
     pub(super) coordinator: Coordinator,
     pub(super) fence: Fence,
     pub(super) survey: Survey,
-    /// The ranges to recover, each with the store of its survivor.
-    pub(super) kept_ranges: Vec<(u64, RecoveryRange)>,
     /// Placement has begun a recovery and not finished it.
     in_progress: bool,
     /// Placement has recorded `fence`.
@@ -94,10 +92,6 @@ async fn await_leaders(
         }
         sleep(ELECTION_PAUSE).await;
     }
-}
-
-fn ranges_by_store(region: &RegionRecovery) -> impl Iterator<Item = (u64, RecoveryRange)> {
-    region.kept_ranges.iter().map(|range| (region.survivor_store_id, range.clone()))
 }
 
 /// The refusal to recover from the loss of a minority.
@@ -173,7 +167,6 @@ impl Situation {
         let mut planned =
             nokv_placement::recovery::plan(&reports, &gone).map_err(|it| Error::refused(it.to_string()))?;
         planned.regions.sort_by_key(|it| it.region.as_ref().map(|region| region.start_key.clone()));
-        let kept_ranges = planned.regions.iter().flat_map(ranges_by_store).collect();
         let regions = planned.regions.into_iter().map(|it| PlannedRegion {
             region_id: it.region.map_or(0, |region| region.id),
             ranges: it.kept_ranges.iter().map(coordinator.range_text).collect(),
@@ -203,7 +196,6 @@ impl Situation {
             losses: survey.explain_losses(&fence, &last),
             fence,
             survey,
-            kept_ranges,
             in_progress: record.in_progress,
             has_changed_replicas,
             leaderless,

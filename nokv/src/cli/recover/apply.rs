@@ -61,15 +61,15 @@ pub(super) async fn run(args: &ApplyArgs) -> Result<Answer, Failure> {
         let preview = args.cluster.placement()?.preview(action).await?;
         let preview =
             preview.item("regions to recover", regions.len()).item("ranges to create empty", lost_ranges.len());
-        let comparison = backups::compare(&args.cluster, &situation).await?;
-        let preview = comparison.iter().fold(preview, Preview::line).field("backups", comparison);
+        let restorable = backups::describe(&args.cluster).await?;
+        let preview = restorable.iter().fold(preview, Preview::line).field("backups", restorable);
         if let Some(answer) = args.consent.confirm(&preview, args.cluster.output.json)? {
             return Ok(answer);
         }
         // A lost store may have returned while the question was open.
         situation = args.cluster.coordinator()?.check(&seen, args.accept_loss).await?;
     } else if args.plan.is_none() {
-        backups::compare(&args.cluster, &situation).await?.iter().for_each(|line| note(line));
+        backups::describe(&args.cluster).await?.iter().for_each(|line| note(line));
     }
     let signal = interruption()?;
     let say = |line: String| {

@@ -1,5 +1,5 @@
-//! Compares the survivors with the cluster's backups, before a recovery changes any region.
-//! The comparison only informs: a recovery deletes no backup, and must work while the backup location is unavailable.
+//! Says up to which time the cluster's backups can be restored, before a recovery changes any region.
+//! This only informs: a recovery deletes no backup, and must work while the backup location is unavailable.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use nokv_proto::nokvpb::backup_client::BackupClient;
 use nokv_proto::nokvpb::backup_info::State;
 use nokv_proto::nokvpb::feed_state_client::FeedStateClient;
 use nokv_proto::nokvpb::{BackupInfo, ListBackupsRequest, ListBackupsResponse, LogBackupRequest};
-use nokv_server::maintenance::Situation;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -26,7 +25,7 @@ struct Latest {
 }
 
 /// Lines for the operator. There are none if the cluster has no backups.
-pub(super) async fn compare(cluster: &ClusterArgs, situation: &Situation) -> Result<Vec<String>, Failure> {
+pub(super) async fn describe(cluster: &ClusterArgs) -> Result<Vec<String>, Failure> {
     let placement = cluster.placement()?;
     let get_log = |leader: PlacementLeader| async move {
         FeedStateClient::new(leader.channel()).get_log_backup(LogBackupRequest {}).await
@@ -40,11 +39,10 @@ pub(super) async fn compare(cluster: &ClusterArgs, situation: &Situation) -> Res
         Err(status) if location.is_none() && status.code() == Code::FailedPrecondition => None,
         Err(status) => {
             let reason = PlacementLink::reason(&status);
-            return Ok(vec![format!("the survivors were not compared with the backups and the log backup: {reason}")]);
+            return Ok(vec![format!("failed to read the backups and the log backup: {reason}")]);
         }
     };
-    let Some(latest) = latest else { return Ok(Vec::new()) };
-    Ok(lines(latest, situation.newest_commit().await?, location))
+    Ok(latest.map(|latest| lines(latest, location)).unwrap_or_default())
 }
 
 /// Returns the cluster's id, and the contents of the location.
@@ -67,7 +65,7 @@ fn latest_of(listed: &ListBackupsResponse, cluster_id: u64) -> Option<Latest> {
     backups.chain(logs).max_by_key(|latest| latest.timestamp)
 }
 
-fn lines(Latest { timestamp, log_history }: Latest, newest_commit: u64, location: Option<String>) -> Vec<String> {
+fn lines(Latest { timestamp, log_history }: Latest, location: Option<String>) -> Vec<String> {
     let (source, flags) = match log_history {
         // A node of release 0.3 reports no history.
         Some(history) => {
@@ -76,20 +74,11 @@ fn lines(Latest { timestamp, log_history }: Latest, newest_commit: u64, location
         }
         None => ("the newest backup", list_flag("--backup", [timestamp])),
     };
-    let commit = match newest_commit {
-        0 => "none".to_owned(),
-        commit => format!("{commit} ({})", date_of(commit)),
-    };
-    let mut lines = vec![
-        format!("newest commit in the regions to recover: {commit}"),
+    let restore = printed("restore", location.into_iter().chain(flags));
+    vec![
         format!("{source} has all commits up to {timestamp} ({})", date_of(timestamp)),
-    ];
-    if timestamp > newest_commit {
-        let restore = printed("restore", location.into_iter().chain(flags));
-        lines
-            .push(format!("any commits in between are only in {source}; to keep them, run {restore} on a new cluster"));
-    }
-    lines
+        format!("the survivors may lack some of these commits; to keep them, run {restore} on a new cluster"),
+    ]
 }
 
 #[cfg(test)]
@@ -99,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_own_backups_count_and_a_restore_is_advised_only_if_they_may_have_more() {
+    fn the_advised_restore_uses_only_the_backups_of_this_cluster() {
         let backup = |id, cluster_id, history| BackupInfo { id, cluster_id, history, ..BackupInfo::default() };
         let window = |to_ts, history| BackupInterval { to_ts, history, ..BackupInterval::default() };
         let listed = ListBackupsResponse {
@@ -107,10 +96,9 @@ mod tests {
             windows: vec![window(20, 7), window(50, 8)],
             ..ListBackupsResponse::default()
         };
-        let advice =
-            |cluster_id, newest_commit| lines(latest_of(&listed, cluster_id)?, newest_commit, None).get(2).cloned();
-        assert!(advice(1, 15).unwrap().contains("`nokv restore --history 7 --to 20`"));
-        assert!(advice(3, 15).unwrap().contains("`nokv restore --backup 60`"));
-        assert_eq!([advice(1, 20), advice(4, 15)], [None, None]);
+        let advice = |cluster_id| latest_of(&listed, cluster_id).map(|latest| lines(latest, None).concat());
+        assert!(advice(1).unwrap().contains("`nokv restore --history 7 --to 20`"));
+        assert!(advice(3).unwrap().contains("`nokv restore --backup 60`"));
+        assert_eq!(advice(4), None);
     }
 }

@@ -7,7 +7,7 @@
 //! | `coordinator.rs` | the connection to the cluster, and its errors |
 //! | `placement.rs` | `status` and `placement` |
 //! | `plan.rs`, `apply.rs` | `plan` and its file; `apply` |
-//! | `backups.rs` | the comparison of the survivors with the backups |
+//! | `backups.rs` | what the backups can restore instead |
 //! | `next_command.rs` | the command that a step prints as the next step |
 //! | `rewound.rs` | `rewound` |
 

@@ -59,7 +59,7 @@ fn plan_text(plan: &Plan) -> String {
 
 pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
     let situation = args.cluster.coordinator()?.plan(&args.stores.lost, &args.stores.reassigned).await?;
-    let comparison = backups::compare(&args.cluster, &situation).await?;
+    let restorable = backups::describe(&args.cluster).await?;
     let (plan, path) = (situation.plan, args.out.display());
     let value = serde_json::to_value(&plan).map_err(|error| Failure::error(error.to_string()))?;
     let written = std::fs::write(&args.out, format!("{value:#}\n"));
@@ -68,14 +68,14 @@ pub(super) async fn run(args: &PlanArgs) -> Result<Answer, Failure> {
     let words = [path.to_string(), "--lost-are-off".to_owned()].into_iter().chain(accept);
     let apply = printed("recover apply", words.chain(cluster_flags(&args.cluster)));
     let leaderless: String = situation.leaderless.iter().map(|id| format!("region {id} elects no leader\n")).collect();
-    let compared: String = comparison.iter().map(|line| format!("{line}\n")).collect();
+    let advice: String = restorable.iter().map(|line| format!("{line}\n")).collect();
     let text = format!(
-        "{}{}{leaderless}{compared}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
+        "{}{}{leaderless}{advice}Writes that only the lost stores had will be lost. Nothing has been changed.\n\
          To continue, run {apply}.",
         situation.losses,
         plan_text(&plan)
     );
     // The JSON is a plan file, which may have no other fields.
     let is_json = args.cluster.output.json;
-    Ok(if is_json { Answer::ok(format!("{value}\n")).with_notes(comparison) } else { Answer::ok(text + "\n") })
+    Ok(if is_json { Answer::ok(format!("{value}\n")).with_notes(restorable) } else { Answer::ok(text + "\n") })
 }

@@ -230,6 +230,7 @@ fn the_printed_commands_recover_one_node_of_three() {
     let rebuilt = run_printed(&shown).unwrap();
     cluster.start(3);
     assert!(until("the recovery", || run_printed(&rebuilt)).contains("recovery 1 is complete"));
+    assert!(run_printed(&rebuilt).unwrap_err().contains("may already be complete"));
     assert_eq!(get(&cluster, "key"), "before");
 }
 

@@ -142,7 +142,8 @@ impl Situation {
         let record = read.record.unwrap_or_default();
         let (last, mut stores) = (record.fence.unwrap_or_default(), read.stores);
         if lost.is_empty() && !record.in_progress {
-            let text = "no recovery is in progress; name the lost stores with --lost";
+            let text =
+                "no recovery is in progress; it may already be complete, otherwise name the lost stores with --lost";
             return Err(Error::new(Cause::Usage(text.to_owned())));
         }
         let lost: Vec<u64> = lost.iter().copied().chain(last.lost.iter().map(|it| it.store_id)).collect();

@@ -59,8 +59,9 @@ impl Mode {
 
 impl Site {
     /// Sets the mode of this primary. [`Mode::Asynchronous`] releases the commits that are waiting, and does not need
-    /// the standby. [`Mode::SemiSynchronous`] needs a running [`crate::Link::run`] and takes about 3 seconds; when it
-    /// returns, every commit that was or will be acknowledged is on the standby.
+    /// the standby; it can also be set while the link is stopped. [`Mode::SemiSynchronous`] needs a running
+    /// [`crate::Link::run`] and takes about 3 seconds; when it returns, every commit that was or will be acknowledged
+    /// is on the standby.
     ///
     /// # Errors
     /// [`Error::Refused`] if this is no primary, or the timeout is out of range. After [`Error::Lagging`] the mode is
@@ -71,20 +72,31 @@ impl Site {
         {
             return refuse(format!("the commit timeout must be between 1ms and {}s", Mode::TIMEOUT_MAX.as_secs()));
         }
-        settle(|| async { self.primary().await?.change(|record| mode.store_in(record)).await }).await?;
-        if mode == Mode::Asynchronous {
+        let is_async = mode == Mode::Asynchronous;
+        settle(|| async { self.primary(is_async).await?.change(|record| mode.store_in(record)).await }).await?;
+        if is_async {
             return Ok(());
         }
-        let last_lease = self.timestamp().await?.later(MODE_LEASE_MS);
-        self.await_confirmation(last_lease).await?;
+        self.await_confirmation(self.outlast_leases().await?).await?;
         // Only now is every region known to be marked. A store without placement has acknowledged commits until then.
         self.await_confirmation(self.timestamp().await?).await
+    }
+
+    /// Waits until no lease of the asynchronous mode covers a new commit, unless commits no longer wait for a standby.
+    /// Call this after the semi-synchronous mode is stored. Returns a timestamp that is above all those leases.
+    pub(crate) async fn outlast_leases(&self) -> Result<Timestamp> {
+        let last_lease = self.timestamp().await?.later(MODE_LEASE_MS);
+        let waits = |side: Side<'_>| side.role() == Role::Primary && Mode::of(&side.record) != Mode::Asynchronous;
+        while self.side().await.map(waits)? && self.timestamp().await? <= last_lease {
+            sleep(POLL).await;
+        }
+        Ok(last_lease)
     }
 
     async fn await_confirmation(&self, timestamp: Timestamp) -> Result<()> {
         let (began, waited) = (Instant::now(), self.options.catch_up_max + Duration::from_millis(MODE_LEASE_MS));
         loop {
-            let record = self.primary().await?.record;
+            let record = self.primary(false).await?.record;
             if Mode::of(&record) == Mode::Asynchronous {
                 return refuse(format!("the mode of {} was set to asynchronous meanwhile", self.name()));
             }
@@ -98,10 +110,11 @@ impl Site {
         }
     }
 
-    async fn primary(&self) -> Result<Side<'_>> {
+    async fn primary(&self, may_be_stopped: bool) -> Result<Side<'_>> {
         let side = self.side().await?;
         match side.role() {
             Role::Primary => Ok(side),
+            Role::None if may_be_stopped && side.record.link_id != 0 && !side.record.forced => Ok(side),
             Role::Standby => refuse(format!("{side} is a standby; the mode is set on the primary")),
             Role::None => refuse(format!("{side} has no standby; run `nokv replication start` first")),
         }

@@ -30,7 +30,7 @@ pub struct Preview {
     pub metadata: Vec<Discarded>,
     /// Transactions up to this timestamp are kept.
     pub kept_up_to: Option<Timestamp>,
-    /// True if neither data nor a way to fail over is given up.
+    /// True if neither data nor a way to fail over is given up, and commits do not begin to wait for the standby.
     pub is_harmless: bool,
     /// Other consequences.
     pub notes: Vec<String>,

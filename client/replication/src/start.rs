@@ -46,6 +46,7 @@ enum Task {
 impl Link {
     /// Makes the second cluster, which must be empty, the standby of the first. [`Link::run`] then copies the data.
     /// Clusters that replicate already, in either direction, stay as they are; a stopped link resumes in its mode.
+    /// In the semi-synchronous mode that takes about 3 seconds, and commits then wait until the standby has caught up.
     ///
     /// # Errors
     /// [`Error::Refused`] if the second cluster has keys, if both are the same, or if one has another peer.
@@ -77,7 +78,16 @@ impl Link {
             _ => (format!("make {standby} the standby of {primary}"), Some(0)),
         };
         let is_harmless = keys == Some(0) && (task != Task::Create || standby.has_raw_keys().await? == Some(false));
-        Ok(Preview { keys, is_harmless, ..Preview::harmless(&standby, action) })
+        let mut preview = Preview { keys, is_harmless, ..Preview::harmless(&standby, action) };
+        let resumes = matches!(task, Task::Resume | Task::CopyAgain) && primary.role() == Role::None;
+        if resumes && Mode::before_stop(&primary.record) != Mode::Asynchronous {
+            preview.is_harmless = false;
+            preview.notes.push(format!(
+                "the mode is semi-synchronous, so commits on {primary} will time out until the standby has caught up; \
+                 to avoid that, run `nokv replication mode async` there first"
+            ));
+        }
+        Ok(preview)
     }
 
     async fn check_start(&self, setup: Setup) -> Result<(Side<'_>, Side<'_>, Task)> {
@@ -134,7 +144,12 @@ impl Link {
         } else if primary.role() == Role::None {
             primary.open().await?;
             let mode = Mode::before_stop(&primary.record);
-            primary.adopt(&standby, standby.position(), mode).await?;
+            let adopted = primary.adopt(&standby, standby.position(), mode).await;
+            // The mode may be stored even after an error, and the next attempt would then find nothing to resume.
+            if mode != Mode::Asynchronous {
+                primary.site.outlast_leases().await?;
+            }
+            adopted?;
         }
         if task == Task::CopyAgain {
             standby.begin_full_copy(&primary).await?;

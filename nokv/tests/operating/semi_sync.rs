@@ -343,7 +343,9 @@ async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_com
         let (code, out, said) = node.run(&format!("replication {line} --timeout 120").split(' ').collect::<Vec<_>>());
         if code == 0 { Ok(out) } else { Err(said) }
     };
-    assert!(command(&west.node, "mode semi-sync").unwrap_err().contains("has no standby"));
+    for line in ["mode semi-sync", "mode async"] {
+        assert!(command(&west.node, line).unwrap_err().contains("has no standby"));
+    }
     let sites = ["--addr", &west.node.address, "--peer-addr", &east.node.address];
     let mut start = nokv(&[&["replication", "start"][..], &sites].concat());
     let _replicator = Process::spawn(&mut start);
@@ -378,7 +380,7 @@ async fn the_mode_outlasts_a_switchover_and_a_failover_loses_no_acknowledged_com
 }
 
 #[test]
-fn a_stopped_link_resumes_in_its_mode() {
+fn a_stopped_link_resumes_in_its_mode_unless_that_is_changed_first() {
     let dirs = [(); 2].map(|()| TempDir::new().unwrap());
     let [west, east] = [0, 1].map(|at| Node::start(dirs[at].path(), &[]));
     let start = ["replication", "start", "--peer-addr", &east.address];
@@ -386,15 +388,22 @@ fn a_stopped_link_resumes_in_its_mode() {
     replicator.prints("streaming:");
     until("the mode is set", || west.run(&["replication", "mode", "semi-sync", "--commit-timeout", "100ms"]).0 == 0);
     drop(replicator);
-    let resume = || {
-        west.does(&["replication", "stop"]);
-        west.does(&["put", "stopped", "1"]);
-        let said = west.does(&[&start[..], &["--no-run"]].concat());
-        (said.contains("the mode is semi-synchronous"), west.run(&["put", "resumed", "1"]).0)
-    };
-    assert_eq!(resume(), (true, 3));
+    // The gateway keeps running, so it has a lease from the time when the link was stopped.
+    let gateway = Gateway::start(&west);
+    let write = || gateway.connect().ask("INCR n");
+    let warns = |flag| west.does(&[&start[..], &[flag][..]].concat()).contains("the mode is semi-synchronous");
+
+    west.does(&["replication", "stop"]);
+    assert!(warns("--dry-run"));
+    assert_eq!(write(), ":1");
+    assert!(warns("--no-run"));
+    let reply = write();
+    assert!(reply.starts_with("-UNCONFIRMED "), "{reply}");
+
+    west.does(&["replication", "stop"]);
     west.does(&["replication", "mode", "async"]);
-    assert_eq!(resume(), (false, 0));
+    assert_eq!(["--dry-run", "--no-run"].map(warns), [false; 2]);
+    assert_eq!(write(), ":3");
 }
 
 /// The response to the same idempotent request.

@@ -256,6 +256,7 @@ async fn a_repeated_deletion_does_not_succeed_before_the_standby_has_the_first()
     primary.set(Mode::SemiSynchronous, 100).await;
     primary.outlast(MODE_LEASE_MS).await;
 
+    assert_eq!(ask("BLPOP empty 0.01"), "*-1", "a blocking command does not need the standby to find nothing");
     assert_eq!(delete().0, 3);
     let (code, _, said) = delete();
     assert!(code == 1 && said.contains("has not confirmed earlier writes"), "{code}: {said}");

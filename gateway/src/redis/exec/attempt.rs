@@ -242,8 +242,9 @@ impl<'s> Attempt<'s> {
         !self.is_independent && !self.strategy.takes_locks()
     }
 
-    /// Writes what was changed, if anything was. This ends the attempt. `is_write`: the attempt ran a write command.
-    pub(crate) async fn commit(&mut self, is_write: bool) -> Result<()> {
+    /// Writes what was changed, if anything was. This ends the attempt. If nothing was changed and `confirms_read` is
+    /// set, waits until a semi-synchronous standby has what was read.
+    pub(crate) async fn commit(&mut self, confirms_read: bool) -> Result<()> {
         let changes = self.view.changes();
         let Source::Transaction(Some(mut begun)) = std::mem::replace(&mut self.source, Source::Newest) else {
             if !changes.is_empty() {
@@ -262,7 +263,7 @@ impl<'s> Attempt<'s> {
             begun.expires(&key.entry(), at_ms);
             self.first_expiry_ms = begun.first_expiry_ms;
         }
-        let unchanged_at = (is_write && changes.is_empty()).then(|| begun.read_ts());
+        let unchanged_at = (confirms_read && changes.is_empty()).then(|| begun.read_ts());
         for mutation in changes {
             match mutation.write {
                 Write::Put(value) => begun.transaction.put(mutation.key, value)?,

@@ -9,6 +9,7 @@ use super::attempt::Attempt;
 use super::call::Call;
 use super::view::Key;
 use crate::contention::Contention;
+use crate::redis::commands::table::Action;
 use crate::redis::connection::multi::Watched;
 use crate::redis::connection::serve::Shared;
 use crate::redis::protocol::reply::Reply;
@@ -93,6 +94,9 @@ impl Shared {
     /// Runs any batch.
     pub(crate) async fn transact_watched(&self, batch: Batch<'_>) -> Result<Ran> {
         let writes = batch.calls.iter().any(|call| call.command.writes());
+        // A blocking command that finds no element must go on waiting, even while the standby is unavailable.
+        let confirms_read =
+            batch.calls.iter().any(|call| call.command.writes() && !matches!(call.command.action, Action::Waits(_)));
         let mut contention = Contention::new(self.gateway.client());
         let (mut used, mut reads_ranges, mut pause) = (BTreeSet::new(), false, None);
         let mut attempts = 1;
@@ -112,7 +116,7 @@ impl Shared {
                 }
                 let ran = attempt.run_batch(batch).await?;
                 if matches!(ran, Ran::All(_)) {
-                    attempt.commit(writes).await?;
+                    attempt.commit(confirms_read).await?;
                 }
                 Ok::<_, Error>(ran)
             };

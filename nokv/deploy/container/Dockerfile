@@ -15,7 +15,8 @@ USER 10001:10001
 VOLUME /data
 EXPOSE 20160 21160
 ENV NOKV_ADDR=127.0.0.1:20160
-HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["nokv", "health"]
+# `nokv health` fails until the node has started, which can take long with much data.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30m CMD ["nokv", "health"]
 ENTRYPOINT ["nokv", "serve", "--workdir", "/data", "--addr", "0.0.0.0:20160", "--memory-limit", "auto"]
 # Unlike --advertise-addr, this overrides no variable or configuration file.
 CMD ["--standalone-addr", "127.0.0.1:20160"]

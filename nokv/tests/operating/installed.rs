@@ -69,3 +69,8 @@ fn the_template_unit_differs_from_the_plain_one_only_by_its_instance() {
     let plain = template.replace("-%i", "").replace(" %i", "").replace("EnvironmentFile=", "EnvironmentFile=-");
     assert_eq!(plain, include_str!("../../deploy/systemd/nokv.service"));
 }
+
+#[test]
+fn the_health_check_of_the_container_allows_for_a_long_start() {
+    assert!(include_str!("../../deploy/container/Dockerfile").contains(" --start-period=30m "));
+}

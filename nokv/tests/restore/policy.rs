@@ -1,12 +1,13 @@
 //! `nokv backup enable`, `status` and `disable`, and the defaults of `nokv restore`: the drills of the manual, and the
 //! mistakes with locations, keys, retention periods and clocks that must not cost data.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use nokv_backup::log::Segment;
 use nokv_backup::{DirectoryTarget, Manifest, Part, Storage};
 use nokv_percolator::Timestamp;
 use serde_json::Value;
@@ -60,6 +61,11 @@ fn fill(node: &Node) -> Vec<Value> {
     until("the last backup", || does(node, "backup schedule show")["last_backup"].is_u64());
     does(node, "backup schedule remove");
     complete(node)
+}
+
+/// Waits until a node reads the named pipe `file`: only then can it be opened for writing.
+fn until_read(file: &Path) -> File {
+    until("a reader", || OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(file))
 }
 
 #[test]
@@ -126,6 +132,53 @@ fn enable_rejects_an_unsuitable_directory_and_a_period_below_the_interval() {
 }
 
 #[test]
+fn the_folders_of_another_program_are_neither_listed_nor_deleted() {
+    let (dir, path) = site();
+    let (node, data) = (start(&dir, "data", &[]), Path::new(&path).join("backups/20250101/data"));
+    fs::create_dir_all(&data).unwrap();
+    fs::write(data.join("dump"), "of another program").unwrap();
+    for command in ["backup delete 20250101", "backup list", "backup create", "backup log start"] {
+        refuses(&node, &format!("{command} --location {path}"), "is not empty");
+    }
+    refuses(&node, &format!("restore {path}"), "is not empty");
+    assert!(data.join("dump").exists());
+}
+
+#[test]
+fn enable_begins_anew_in_an_emptied_location_and_fails_if_a_problem_remains() {
+    let (dir, path) = site();
+    let (node, rarely) = (start(&dir, "data", &[]), format!("backup enable {path} --keep 7d --flush-interval 60s"));
+    does(&node, &rarely);
+    // Nothing is being written after the first upload.
+    until_logged(&node, node.json(&words("backup log status"))["start"].as_u64().unwrap() + 1);
+    fs::rename(&path, dir.path().join("former")).unwrap();
+    fs::create_dir_all(&path).unwrap();
+    let written = put(&node, "a");
+    let status = does(&node, &format!("{} --take-over", enable(&path)));
+    assert!(status["restorable"][0]["from"].as_u64() > Some(written), "{status}");
+    let written = put(&node, "b");
+    until("the log", || node.json(&words("backup status"))["restorable"][0]["to"].as_u64() >= Some(written));
+
+    fs::rename(Path::new(&path).join("log"), dir.path().join("log")).unwrap();
+    until("the problem", || node.run(&words("backup status")).0 == 1);
+    let (code, out, err) = node.run(&words(&enable(&path)));
+    assert!(code == 3 && out.contains("problem: "), "{code}: {out}{err}");
+}
+
+#[test]
+fn a_restore_from_the_first_allowed_location_names_another_that_has_newer_data() {
+    let (dir, path) = site();
+    let [one, two] = ["one", "two"].map(|name| format!("{path}/{name}"));
+    let flags = ["--backup-location", one.as_str(), "--backup-location", two.as_str()];
+    let [old, new] = ["old", "new"].map(|name| start(&dir, name, &flags));
+    put(&old, "a");
+    does(&old, "backup create");
+    does(&old, &enable(&two));
+    assert!(notes(&new, "restore --dry-run").contains(&format!("{two} has newer data")));
+    assert!(!notes(&new, &format!("restore {one} --dry-run")).contains("has newer data"));
+}
+
+#[test]
 fn a_restore_from_an_older_location_names_the_later_log_and_the_newer_folder() {
     let (dir, path) = site();
     let flags = ["--backup-location", path.as_str()];
@@ -160,13 +213,23 @@ fn a_rehearsal_writes_beside_the_owner_and_neither_deletes_nor_replaces_its_back
     let first = does(&owner, "backup create")["id"].clone();
     does(&rehearsal, "restore");
     put(&rehearsal, "test");
+    does(&rehearsal, "backup log start --flush-interval 1s");
+    refuses(&new, "restore --to latest", "which has no backup");
+    does(&rehearsal, "backup log stop");
     assert!(notes(&rehearsal, "backup create").contains("belongs to cluster"));
+    let rehearsed = complete(&rehearsal)[1]["id"].clone();
     refuses(&rehearsal, &format!("backup delete {first}"), "--take-over");
+    // The owner may be lost, or only between two backups.
+    for line in ["restore", "restore --to latest"] {
+        refuses(&new, line, "(the owner)");
+    }
     put(&owner, "b");
     assert!(!notes(&owner, "backup create").contains("belongs to cluster"));
+    does(&owner, &format!("backup delete {first}"));
+    refuses(&new, &format!("restore --to {rehearsed}"), "choose with --history");
     assert!(notes(&new, "restore").contains("this restore uses history"));
     assert_eq!(keys(&new), ["a", "b"]);
-    does(&rehearsal, &format!("backup delete {}", complete(&rehearsal)[1]["id"]));
+    does(&rehearsal, &format!("backup delete {rehearsed}"));
 }
 
 #[test]
@@ -226,7 +289,7 @@ fn a_changed_or_missing_key_stops_the_backups_and_is_reported() {
         let node = start(&dir, "data", &flags);
         refuses(&node, "backup create", &format!("is written with key {fingerprint}"));
         let (code, out, _) = node.run(&words("backup status"));
-        assert!(code == 1 && out.contains(&fingerprint), "{out}");
+        assert!(code == 1 && out.contains(&fingerprint) && out.starts_with("restorable:  unknown\n"), "{out}");
     }
     let node = start(&dir, "data", &["--backup-key-file", &kept]);
     until_logged(&node, put(&node, "a"));
@@ -241,10 +304,12 @@ fn a_shorter_retention_period_is_previewed_keeps_two_full_backups_and_leaves_eve
     let ids = |backups: &[Value]| Vec::from_iter(backups.iter().map(|it| it["id"].clone()));
     let all = ids(&fill(&node));
     let ((expired, kept), shorten) = (all.split_at(all.len() - 2), "backup schedule set --every 1d --keep 1s");
-    assert_eq!(does(&node, &format!("{shorten} --dry-run"))["backups"].as_array().unwrap(), expired);
+    // A full backup that is due would let retention delete one more.
+    let outside = &all[..all.len() - 1];
+    until("the preview", || does(&node, &format!("{shorten} --dry-run"))["backups"].as_array().unwrap() == outside);
     refuses(&node, &format!("backup enable {path} --every 1s --keep 1s"), "add --yes");
     assert_eq!(ids(&complete(&node)), all);
-    assert!(notes(&node, shorten).contains(&format!("retention deletes {} backups", expired.len())));
+    assert!(notes(&node, shorten).contains(&format!("retention can delete {} backups", outside.len())));
     until("retention", || ids(&complete(&node)) == kept);
     until("the events", || {
         let events = node.does(&words("cluster events --kind backup"));
@@ -264,15 +329,35 @@ async fn a_backup_is_made_while_a_store_verifies_a_file_for_retention() {
     fs::rename(&file, &aside).unwrap();
     nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
     does(&node, "backup schedule set --every 1d --keep 1s");
-    // The pipe can be opened for writing only while it is being read.
-    let open = || OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(&file);
-    let pipe = until("the verification", open);
+    let pipe = until_read(&file);
     does(&node, "backup create");
     assert_eq!(complete(&node)[0]["id"], backups[0]["id"]);
     // The store finds an empty file, so the placement leader reads the file itself.
     fs::rename(&aside, &file).unwrap();
     drop(pipe);
-    until("retention", || complete(&node)[0]["id"] != backups[0]["id"]);
+    // Had the leader read the pipe, it would count that backup as damaged, and keep the backup before it.
+    until("retention", || complete(&node)[0]["id"] == backups[backups.len() - 2]["id"]);
+    assert!(!node.does(&words("cluster events --kind backup")).contains("is damaged"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_is_made_while_retention_deletes_the_log() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &["--backup-location", &path]);
+    does(&node, "backup create");
+    let history = complete(&node)[0]["history"].as_u64().unwrap();
+    let storage = Storage::new(Arc::new(DirectoryTarget::new(&path)), None);
+    storage.write_segment(history, 1, &Segment { from: 1, to: 2, ..Segment::default() }).await.unwrap();
+    let segments = Path::new(&path).join(format!("log/{history}/segments"));
+    let file = segments.read_dir().unwrap().next().unwrap().unwrap().path();
+    fs::remove_file(&file).unwrap();
+    nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    does(&node, "backup schedule set --every 1d --keep 1d");
+    let pipe = until_read(&file);
+    does(&node, "backup create");
+    // Only this attempt can finish: a later one finds no writer.
+    drop(pipe);
+    until("retention", || !file.exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -86,6 +86,11 @@ pub(crate) fn digest(file: &[u8]) -> u64 {
     file.last_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
+/// True if NoKV has written `file`, even if it is damaged or has another key.
+pub(crate) fn is_sealed(file: &[u8]) -> bool {
+    file.starts_with(MAGIC)
+}
+
 /// True if `file` says that it is encrypted.
 pub(crate) fn is_encrypted(file: &[u8]) -> bool {
     file.get(MAGIC.len() + 1) == Some(&ENCRYPTED)

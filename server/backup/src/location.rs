@@ -109,7 +109,7 @@ impl Locations {
     }
 
     /// Opens any location with `open`, but only the files of the backup format.
-    /// The caller must check [`Storage::objection`] before the first write to a location.
+    /// The caller must check [`Storage::objection`] for a location that a request names.
     #[doc(hidden)]
     pub fn unrestricted(
         open: impl Fn(&Location) -> Result<Arc<dyn Target>> + Send + Sync + 'static,
@@ -160,6 +160,14 @@ impl Locations {
             None => target.clone(),
         };
         Ok(Storage::new(target, self.key.clone()))
+    }
+
+    /// The other allowed locations that have a later backup or log than `storage`, whose URL is `url`.
+    #[doc(hidden)]
+    pub async fn newer_than(&self, url: &str, storage: &Storage) -> Vec<String> {
+        let mut others = Vec::from_iter(self.allowed.iter().map(|(it, target)| (target.clone(), it.to_string())));
+        others.retain(|(_, other)| other != url);
+        storage.newer_among(others).await
     }
 }
 

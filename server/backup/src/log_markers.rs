@@ -120,6 +120,13 @@ impl Storage {
         Ok(!log.tasks.is_empty() || !log.segments.is_empty())
     }
 
+    /// The end of the log of `history`, or the start of its last task if that is later; 0 if it has no log.
+    #[doc(hidden)]
+    pub async fn last_logged(&self, history: u64) -> Result<u64> {
+        let log = self.log(history).await?;
+        Ok(log.tasks.last().map_or(0, |&(id, _)| id).max(log.end()))
+    }
+
     /// Checks that this is the location in which `task` was started, and not, for example, an empty mount point.
     pub async fn check_log_task(&self, cluster_id: u64, task: u64) -> Result<()> {
         self.running_marker(cluster_id, task).await.map(drop)

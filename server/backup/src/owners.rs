@@ -179,9 +179,10 @@ impl Storage {
         let &Claimant { cluster_id, ref lineage, known, random, take_over } = claimant;
         let owner = match owners.current() {
             Some(claim) => claim,
-            None if take_over => Claim { location: random, ..Claim::default() },
             None => {
-                let cluster_id = self.last_writer(owners).await?.unwrap_or(cluster_id);
+                // It also checks the key, which no claim records yet.
+                let last_writer = self.last_writer(owners).await?;
+                let cluster_id = if take_over { 0 } else { last_writer.unwrap_or(cluster_id) };
                 Claim { cluster_id, location: random, ..Claim::default() }
             }
         };

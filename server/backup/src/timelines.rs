@@ -1,6 +1,7 @@
 //! The times that can be restored from a location, computed from its files alone.
-//! The list, the status, a verification, a restore and a recovery all report them from here. Retention shares the
-//! first step, `Storage::bases`, and the periodic check of a job shares the last, `Storage::restorable`.
+//! The list, the status, a verification, the notes of a restore and a recovery report them from here. Retention shares
+//! the first step, `Storage::bases`, and the periodic check of a job shares the last, `Storage::restorable`.
+//! A restore checks its own timestamp in `Storage::log_plan_from`; model tests compare the two.
 
 use std::collections::BTreeSet;
 

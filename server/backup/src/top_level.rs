@@ -1,8 +1,11 @@
 //! The top level of a location: the marker of `nokv backup enable`, and the folders that are locations themselves.
-//! It also decides whether a node without `--backup-location` may begin to write there.
+//! It also decides whether a node without `--backup-location` may use it.
+
+use std::sync::Arc;
 
 use crate::location::Below;
-use crate::{Error, Result, Storage};
+use crate::run::run_folder;
+use crate::{Error, Result, Storage, Target, envelope, manifest_name};
 
 /// The marker. It has no payload, and its content is never read.
 const POLICY: &str = "policy";
@@ -37,31 +40,61 @@ impl Storage {
         }
     }
 
-    /// Why a node without `--backup-location` must not begin to write here, as the end of a sentence.
+    /// Why a node without `--backup-location` must not use this location, as the end of a sentence.
     pub async fn objection(&self) -> Result<Option<&'static str>> {
         if let Some(objection) = self.target.objection().await? {
             return Ok(Some(objection));
         }
+        if self.is_location().await? {
+            return Ok(None);
+        }
         let listing = self.target.list("").await?;
         let is_empty = listing.files.iter().all(|file| file.starts_with(PROBE))
             && listing.folders.iter().all(|folder| folder == LOST_AND_FOUND);
-        let is_location = !self.backup_ids().await?.is_empty() || self.owners().await?.last_file().is_some();
-        Ok((!is_empty && !is_location).then_some("is not empty and has no backups; choose an empty directory"))
+        Ok((!is_empty).then_some("is not empty and has no backups; choose an empty directory, or one with backups"))
+    }
+
+    /// True if NoKV has written a claim, a log or a backup here. Other programs also have folders `backups/NUMBER`.
+    async fn is_location(&self) -> Result<bool> {
+        if self.owners().await?.last_file().is_some() {
+            return Ok(true);
+        }
+        for history in self.log_clusters().await? {
+            if self.has_log(history).await? {
+                return Ok(true);
+            }
+        }
+        for id in self.backup_ids().await? {
+            for name in [manifest_name(id), format!("{}/plan", run_folder(id))] {
+                match self.target.get(&name).await {
+                    Ok(file) if envelope::is_sealed(&file) => return Ok(true),
+                    Ok(_) | Err(Error::NotFound { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// The folders of this location that have a later backup or log than the location itself.
-    /// The result is only a hint, so a folder that cannot be read is skipped.
     pub async fn newer_folders(&self) -> Vec<String> {
         let mut folders = self.target.list("").await.unwrap_or_default().folders;
         folders.retain(|folder| !FOLDERS.contains(&folder.as_str()));
-        if folders.is_empty() {
-            return folders;
+        let open = |folder: String| (Below::folder(self.target.clone(), &folder), folder);
+        let others = Vec::from_iter(folders.into_iter().rev().take(FOLDERS_MAX).map(open));
+        self.newer_among(others).await
+    }
+
+    /// The names of the `others` that have a later backup or log than this location.
+    /// The result is only a hint, so a target that cannot be read is skipped.
+    pub(crate) async fn newer_among(&self, others: Vec<(Arc<dyn Target>, String)>) -> Vec<String> {
+        if others.is_empty() {
+            return Vec::new();
         }
         let (own, mut newer) = (self.last_written().await.unwrap_or(u64::MAX), Vec::new());
-        for folder in folders.into_iter().rev().take(FOLDERS_MAX) {
-            let below = Self::new(Below::folder(self.target.clone(), &folder), None);
-            if below.last_written().await.is_ok_and(|timestamp| timestamp > own) {
-                newer.push(folder);
+        for (target, name) in others {
+            if Self::new(target, None).last_written().await.is_ok_and(|timestamp| timestamp > own) {
+                newer.push(name);
             }
         }
         newer

@@ -1,5 +1,5 @@
 //! An administrator's deletion of a backup. All checks come before the first change, and a dry run ends after them.
-//! The catalog's lock keeps backups, restores and the log from starting meanwhile.
+//! Its locks keep backups, restores and the log from starting meanwhile, and retention from deleting.
 
 use nokv_backup::{Deletion, Denied, Entry, Error, Run, State, StoppedLog, Storage, Summary, manifest_name};
 use nokv_engine::Engine;
@@ -50,14 +50,15 @@ impl<E: Engine> BackupService<E> {
         request: DeleteBackupRequest,
     ) -> std::result::Result<DeleteBackupResponse, Status> {
         let DeleteBackupRequest { location, id, cascade, with_log, take_over, dry_run_id } = request;
-        let (coordinator, id) = (self.coordinator(&location)?, if dry_run_id == 0 { id } else { dry_run_id });
+        let (coordinator, id) = (self.coordinator(&location).await?, if dry_run_id == 0 { id } else { dry_run_id });
         let (placement, owner) = (&self.leader()?.placement, self.owner(&coordinator)?);
         let (mut read_back, log_cutoff) = (coordinator.read_back(), if with_log { u64::MAX } else { 0 });
         owner.look(take_over).await?;
         // Reading the backup that remains may take long, so it is done before the lock. The decision is made under it.
         let _ = coordinator.plan_deletion(id, cascade, log_cutoff, &mut read_back).await;
-        let catalog = timeout(BUSY_WAIT, placement.job_host().catalog(&coordinator.location).lock_owned()).await;
-        let catalog = catalog.map_err(|_| JobError::from(JobRefusal::Busy))?;
+        let (host, url) = (placement.job_host(), &coordinator.location);
+        let lock = async { (host.deletions(url).lock_owned().await, host.catalog(url).lock_owned().await) };
+        let locks = timeout(BUSY_WAIT, lock).await.map_err(|_| JobError::from(JobRefusal::Busy))?;
         let (history, guest_of) = owner.role(take_over).await?;
         if let Some(owner_id) = guest_of
             && (with_log || is_of_another(&coordinator.storage, id, history).await?)
@@ -83,7 +84,7 @@ impl<E: Engine> BackupService<E> {
             owner.start(true).await?;
         }
         let done = self.carry_out(&coordinator, &deletion, stopped, guest_of.map(|_| history)).await;
-        drop(catalog);
+        drop(locks);
         let log_files = done.map_err(|error| {
             let mut status = Status::from(error);
             status.metadata_mut().insert(DELETION_BEGUN, 1.into());

@@ -20,7 +20,7 @@ use super::owner::Owner;
 use super::restorable::{check_again, keep_checking};
 use super::retention::Restores;
 use super::schedule::{Pace, later};
-use super::{BackupError, BackupService, Coordinator};
+use super::{BackupError, BackupService, Coordinator, Timing};
 use crate::jobs::JobContext;
 
 /// How often placement is looked at for a range deletion, a new log and a new history.
@@ -52,17 +52,25 @@ pub(super) async fn resume<E: Engine>(service: BackupService<E>, context: JobCon
             context.checkpoint(progress);
         }
     };
-    let coordinator = match service.coordinator(location) {
-        Ok(coordinator) => Coordinator { cluster: &cluster, report: &report, ..coordinator },
-        Err(BackupError::Storage(_)) if context.job.state() == JobState::Cancelling => return Ok(JobState::Cancelled),
-        Err(error @ BackupError::Storage(_)) if kind == Kind::Backup => {
+    // The request has checked the directory. A mount that is missing now must not end the job.
+    let storage = match service.locations().open(location) {
+        Ok(storage) => storage,
+        Err(_) if context.job.state() == JobState::Cancelling => return Ok(JobState::Cancelled),
+        Err(error) if kind == Kind::Backup => {
             context.failed(&error);
             return Ok(JobState::Failed);
         }
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.into()),
     };
-    let (catalog, restoring) = (context.placement.job_host().catalog(location), || service.restoring(location));
-    let restores = Restores { starting: &catalog, backup: &restoring };
+    let coordinator = Coordinator {
+        cluster: &cluster,
+        storage,
+        location: location.clone(),
+        timing: Timing::default(),
+        report: &report,
+    };
+    let (deletions, restoring) = (context.placement.job_host().deletions(location), || service.restoring(location));
+    let restores = Restores { starting: &deletions, backup: &restoring };
     let job = BackupJob { service: &service, context: &context, coordinator, restores };
     let turned = Notify::new();
     match kind {
@@ -114,7 +122,8 @@ impl<E: Engine> BackupJob<'_, E> {
     /// Deletes the backup, unless it is complete. The job ends even if the location does not respond.
     async fn abort(&self) -> Result<JobState> {
         let Self { context, coordinator, .. } = self;
-        let (id, _catalog) = (context.job.object_id, self.restores.starting.lock().await);
+        let (id, _catalog) =
+            (context.job.object_id, coordinator.cluster.catalog(&coordinator.location).lock_owned().await);
         let deleted = async {
             match coordinator.storage.state(id).await? {
                 Some(State::Complete(Summary { parent, records, size: bytes, .. })) => {
@@ -185,11 +194,12 @@ impl<E: Engine> BackupJob<'_, E> {
         Ok((placement.read_state(|state| state.lineage().generation())?, log_start))
     }
 
-    /// Returns when the origins are no longer the `known` ones, or the log has started after the backup `id`.
+    /// Returns when there is a later origin than the `known` ones, or the log has started after the backup `id`.
     async fn await_origins(&self, known: (u64, u64), id: u64) {
         loop {
             sleep(LOOK).await;
-            if id < known.1 || self.origins().is_ok_and(|origins| origins != known) {
+            if id < known.1 || self.origins().is_ok_and(|(generation, start)| generation != known.0 || start > known.1)
+            {
                 return;
             }
         }
@@ -203,7 +213,7 @@ impl<E: Engine> BackupJob<'_, E> {
         let (mut pause, mut read_back) = (schedule.is_none().then_some(retry), coordinator.read_back());
         loop {
             match pause {
-                Some(pause) => sleep(pause).await,
+                Some(pause) => timeout(pause, turned.notified()).await.unwrap_or(()),
                 None => turned.notified().await,
             }
             let deleted = match coordinator.now().await {

@@ -11,7 +11,8 @@ use super::coordinator::Result;
 use crate::placement::Placement;
 
 /// Opens `url`, and returns its normal form too. An empty `url` is the default location.
-pub(crate) fn locate<E: Engine>(
+/// A node without `--backup-location` rejects a directory that has only other files.
+pub(crate) async fn locate<E: Engine>(
     placement: &Placement<E>,
     locations: &Locations,
     url: &str,
@@ -26,6 +27,11 @@ pub(crate) fn locate<E: Engine>(
         .into());
     }
     let storage = locations.open(&location)?;
+    if locations.is_unrestricted()
+        && let Some(objection) = storage.objection().await?
+    {
+        return Err(Error::Refused(format!("backup location {location} {objection}")).into());
+    }
     Ok((location, storage))
 }
 

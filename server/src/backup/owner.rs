@@ -65,27 +65,15 @@ impl<E: Engine> Owner<'_, E> {
         Ok((claim.map_or(self.placement.cluster_id(), |claim| claim.history), owner))
     }
 
-    /// [`Owner::look`] with the checks of [`Owner::start`] that write nothing. With `as_owner`, a guest is rejected.
+    /// As [`Owner::look`]. With `as_owner`, a guest is rejected.
     pub(super) async fn check(&self, take_over: bool, as_owner: bool) -> Result<u64> {
-        let Some(Needed { claim, claimant, .. }) = self.needed(take_over).await? else {
+        let Some(Needed { claim, .. }) = self.needed(take_over).await? else {
             return Ok(self.placement.cluster_id());
         };
         if as_owner && claim.guest_of != 0 {
             return Err(BackupError::Failed(self.explain(Denied::Foreign(claim.guest_of))));
         }
-        self.check_new(&claimant).await.map(|()| claim.history)
-    }
-
-    /// Keeps a node without `--backup-location` from writing to an arbitrary path.
-    async fn check_new(&self, claimant: &Claimant) -> Result<()> {
-        let is_unrestricted = self.placement.job_host().locations.lock().is_unrestricted();
-        if is_unrestricted
-            && (claimant.known.is_none() || claimant.take_over)
-            && let Some(objection) = self.storage.objection().await?
-        {
-            return Err(BackupError::Failed(format!("backup location {} {objection}", self.location)));
-        }
-        Ok(())
+        Ok(claim.history)
     }
 
     /// Why the cluster may not write, if so.
@@ -98,7 +86,6 @@ impl<E: Engine> Owner<'_, E> {
         let Some(Needed { claim, claimant, owners }) = self.needed(take_over).await? else {
             return Ok(self.placement.cluster_id());
         };
-        self.check_new(&claimant).await?;
         let former = owners.current().map(|it| it.cluster_id).filter(|&id| id != claim.cluster_id && take_over);
         let outer = self.enclosing();
         let outer = Vec::from_iter(outer.iter().map(|(location, storage)| Owner { storage, location, ..*self }));

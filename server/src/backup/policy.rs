@@ -1,7 +1,7 @@
 //! The service `nokvpb.BackupPolicy`: the status of the cluster's backups, and the preview of a schedule.
 //! `nokv backup enable` needs no call of its own: it starts the log backup, and sets a schedule with `is_policy`.
 
-use nokv_backup::{EncryptionKey, ReadBack, Run, State as BackupState, Timeline};
+use nokv_backup::{EncryptionKey, Run, State as BackupState, Timeline};
 use nokv_engine::Engine;
 use nokv_placement::state::State;
 use nokv_proto::nokvpb::backup_policy_server::BackupPolicy;
@@ -13,7 +13,6 @@ use tonic::{Request, Response, Status};
 
 use super::catalog::window;
 use super::coordinator::Result;
-use super::retention::Restores;
 use super::{BackupError, BackupService, Coordinator, clock_lead_ms};
 use crate::doctor::words::duration;
 use crate::placement::Placement;
@@ -65,7 +64,8 @@ impl<E: Engine> BackupService<E> {
     }
 
     async fn preview(&self, schedule: &BackupSchedule, take_over: bool) -> Result<BackupSchedulePreview> {
-        let (placement, coordinator) = (self.policy_leader()?, self.coordinator(&schedule.location)?);
+        self.policy_leader()?;
+        let coordinator = self.coordinator(&schedule.location).await?;
         let cluster_id = self.check_schedule(&coordinator, schedule, take_over).await?;
         let location = coordinator.location.clone();
         let keeps_no_more = |old: BackupSchedule| {
@@ -75,14 +75,7 @@ impl<E: Engine> BackupService<E> {
             return Ok(BackupSchedulePreview { location, expired: Vec::new() });
         }
         let now = Run { cluster_id, ..coordinator.cluster.now().await? };
-        let (catalog, restoring) = (placement.job_host().catalog(&location), || self.restoring(&location));
-        let restores = Restores { starting: &catalog, backup: &restoring };
-        // Damage that a verification would find can only make retention delete less.
-        let mut unread = ReadBack::with(&coordinator.storage, Box::new(|_| Box::pin(async { Ok(()) })));
-        let deletion = coordinator.plan_expiry(Some(schedule), &now, &restores, &mut unread).await?.deletion;
-        let complete = deletion.catalog.entries.iter().filter(|it| matches!(it.state, BackupState::Complete(_)));
-        let expired = complete.map(|it| it.id).filter(|id| deletion.ids.contains(id)).collect();
-        Ok(BackupSchedulePreview { location: location.clone(), expired })
+        Ok(BackupSchedulePreview { location, expired: coordinator.preview_expiry(schedule, &now).await? })
     }
 
     async fn status(&self) -> Result<BackupStatus> {
@@ -97,7 +90,8 @@ impl<E: Engine> BackupService<E> {
                 duration(lead_ms)
             )
         }));
-        let inspected = match self.coordinator(&status.location) {
+        let coordinator = self.coordinator(&status.location).await;
+        let inspected = match coordinator {
             Ok(coordinator) => self.inspect(&coordinator, &mut status).await,
             // The cluster has no location.
             Err(BackupError::Storage(_)) if status.location.is_empty() => Ok(()),
@@ -107,6 +101,7 @@ impl<E: Engine> BackupService<E> {
             Ok(()) => {}
             Err(error @ (BackupError::NotLeader | BackupError::Unavailable(_))) => return Err(error),
             Err(error) => {
+                status.is_unknown = true;
                 let cause = format!("cannot use the backup location: {error}");
                 status.problems.push(Problem::failure("backups", cause, "no backup is made until this is corrected"));
             }

@@ -1,4 +1,4 @@
-//! Retention: which backups have expired, and their deletion. It runs beside the backups; a preview shares its plan.
+//! Retention: which backups have expired, and their deletion. It runs beside the backups.
 //! The age of a backup is measured along the later backups, so a jump of the clock or an outage expires almost nothing.
 
 use nokv_backup::{Deletion, Entry, ReadBack, Run, State};
@@ -28,7 +28,7 @@ pub(crate) fn clock_lead_ms(timestamp_ms: u64, clock_ms: u64) -> Option<u64> {
 
 /// What retention must know of this cluster's restores.
 pub(super) struct Restores<'a> {
-    /// No restore starts while this is locked.
+    /// While this is locked, no restore starts, and no administrator deletes a backup.
     pub(super) starting: &'a Mutex<()>,
     /// The backup that an unfinished restore needs.
     pub(super) backup: &'a (dyn Fn() -> Option<u64> + Sync),
@@ -39,15 +39,6 @@ impl Restores<'_> {
     fn limit(&self) -> u64 {
         (self.backup)().unwrap_or(u64::MAX)
     }
-}
-
-/// The plan of one run of retention.
-pub(super) struct Expiry {
-    pub(super) deletion: Deletion,
-    /// The start of the retention period.
-    keep_from: u64,
-    /// The remaining backups restore every timestamp from this one on.
-    cutoff: u64,
 }
 
 /// The start of the retention period, and the oldest of the full backups that are always kept.
@@ -70,26 +61,20 @@ fn bounds(schedule: &BackupSchedule, entries: &[Entry], now: &Run) -> (u64, u64)
 }
 
 impl Coordinator<'_> {
-    /// Finds the expired backups, and changes nothing. Without a `schedule`, only automatic backups expire.
-    pub(super) async fn plan_expiry(
-        &self,
-        schedule: Option<&BackupSchedule>,
-        now: &Run,
-        restores: &Restores<'_>,
-        read_back: &mut ReadBack<'_>,
-    ) -> Result<Expiry> {
-        let (keep_from, always_kept) = match schedule {
-            Some(schedule) => bounds(schedule, &self.storage.backups().await?, now),
-            None => (now.timestamp.saturating_sub(later(0, AUTOMATIC_KEEP_S)), u64::MAX),
-        };
-        let cutoff = keep_from.min(always_kept).min(restores.limit());
-        let is_damaged = |file: &str| self.cluster.is_damaged(file);
-        let deletion =
-            self.storage.plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged, read_back).await?;
-        Ok(Expiry { deletion, keep_from, cutoff })
+    /// The complete backups that the retention period alone does not need, oldest first. The last full backups are no
+    /// exception here, because the next backup may take their place at once.
+    pub(super) async fn preview_expiry(&self, schedule: &BackupSchedule, now: &Run) -> Result<Vec<u64>> {
+        let (keep_from, _) = bounds(schedule, &self.storage.backups().await?, now);
+        // Damage that a verification would find can only make retention delete less.
+        let mut unread = ReadBack::with(&self.storage, Box::new(|_| Box::pin(async { Ok(()) })));
+        let Deletion { ids, catalog } =
+            self.storage.plan_retention(now.cluster_id, keep_from, true, &|_| false, &mut unread).await?;
+        let complete = catalog.entries.iter().filter(|it| matches!(it.state, State::Complete(_)));
+        Ok(complete.map(|it| it.id).filter(|id| ids.contains(id)).collect())
     }
 
     /// Deletes the expired backups, and the part of the log that only they needed.
+    /// Without a `schedule`, only automatic backups expire.
     pub(super) async fn delete_expired(
         &self,
         schedule: Option<&BackupSchedule>,
@@ -97,9 +82,17 @@ impl Coordinator<'_> {
         restores: &Restores<'_>,
         read_back: &mut ReadBack<'_>,
     ) -> Result<()> {
-        let Expiry { deletion, keep_from, cutoff } = self.plan_expiry(schedule, now, restores, read_back).await?;
+        let (keep_from, always_kept) = match schedule {
+            Some(schedule) => bounds(schedule, &self.storage.backups().await?, now),
+            None => (now.timestamp.saturating_sub(later(0, AUTOMATIC_KEEP_S)), u64::MAX),
+        };
+        // The remaining backups restore every timestamp from this one on.
+        let cutoff = keep_from.min(always_kept).min(restores.limit());
+        let is_damaged = |file: &str| self.cluster.is_damaged(file);
+        let deletion =
+            self.storage.plan_retention(now.cluster_id, cutoff, schedule.is_some(), &is_damaged, read_back).await?;
         for &id in &deletion.ids {
-            let catalog = restores.starting.lock().await;
+            let locks = (restores.starting.lock().await, self.cluster.catalog(&self.location).lock_owned().await);
             self.history(Access::Look).await?;
             // An administrator has started a restore, or has resumed or deleted a backup. The next run knows of it.
             if restores.limit() < cutoff
@@ -109,14 +102,15 @@ impl Coordinator<'_> {
                 return Ok(());
             }
             self.storage.begin_deletion(&deletion, id).await?;
-            // The next backup needs the lock to begin.
-            drop(catalog);
+            // The next backup needs the catalog's lock to begin.
+            drop(locks);
             self.cluster.note_expired(&self.location, id);
             self.storage.finish_deletion(id).await?;
             self.release_holds(&deletion, id).await?;
         }
         if schedule.is_some() || !deletion.ids.is_empty() {
-            let (_catalog, superseded) = (restores.starting.lock().await, deletion.superseded(cutoff));
+            // Backups go on: one that begins now is newer than all of these segments.
+            let (_deletions, superseded) = (restores.starting.lock().await, deletion.superseded(cutoff));
             if superseded.is_empty() || self.storage.is_up_to_date(&deletion).await? {
                 self.storage.prune_expired_log(now.cluster_id, keep_from.min(restores.limit()), &superseded).await?;
             }

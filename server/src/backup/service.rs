@@ -146,7 +146,7 @@ impl<E: Engine> BackupService<E> {
         mut follower: Follower<E>,
         report: &(dyn Fn(&BackupProgress) + Sync),
     ) -> std::result::Result<BackupProgress, Status> {
-        let coordinator = self.coordinator(&request.location)?;
+        let coordinator = self.coordinator(&request.location).await?;
         // A location that does not respond gets no job.
         let id = request.resume_id;
         let resumed = coordinator.storage.state(id).await.map_err(BackupError::from)?;
@@ -249,9 +249,9 @@ impl<E: Engine> BackupService<E> {
     }
 
     /// A coordinator that belongs to no job.
-    pub(super) fn coordinator(&self, url: &str) -> Result<Coordinator<'_>> {
+    pub(super) async fn coordinator(&self, url: &str) -> Result<Coordinator<'_>> {
         let cluster = self.leader()?;
-        let (location, storage) = locate(&cluster.placement, self.locations(), url)?;
+        let (location, storage) = locate(&cluster.placement, self.locations(), url).await?;
         Ok(Coordinator { cluster, storage, location, timing: Timing::default(), report: &|_| {} })
     }
 }
@@ -275,7 +275,7 @@ impl<E: Engine> Backup for BackupService<E> {
     }
 
     async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answered<ListBackupsResponse> {
-        let coordinator = self.coordinator(&request.get_ref().location)?;
+        let coordinator = self.coordinator(&request.get_ref().location).await?;
         let mut listed = match request.get_ref().owner_only {
             true => ListBackupsResponse::default(),
             false => list_with(&coordinator.storage, &|file| coordinator.cluster.is_damaged(file))
@@ -294,7 +294,7 @@ impl<E: Engine> Backup for BackupService<E> {
 
     async fn verify_backup(&self, request: Request<VerifyBackupRequest>) -> Answered<Self::VerifyBackupStream> {
         let VerifyBackupRequest { location, id } = request.into_inner();
-        let Coordinator { storage, location, .. } = self.coordinator(&location)?;
+        let Coordinator { storage, location, .. } = self.coordinator(&location).await?;
         let placement = &self.leader()?.placement;
         let task = placement.running_log_in(&location).map_err(BackupError::from)?.filter(|_| id == 0);
         // The markers in the location cannot show that it was rolled back, or that they are lost too.
@@ -347,7 +347,7 @@ impl<E: Engine> Backup for BackupService<E> {
     ) -> Answered<BackupScheduleResponse> {
         let (cluster, SetBackupScheduleRequest { mut schedule, take_over }) = (self.leader()?, request.into_inner());
         if let Some(schedule) = &mut schedule {
-            let coordinator = self.coordinator(&schedule.location)?;
+            let coordinator = self.coordinator(&schedule.location).await?;
             self.check_schedule(&coordinator, schedule, take_over).await?;
             self.owner(&coordinator)?.start(take_over).await?;
             if schedule.is_policy {

@@ -68,10 +68,16 @@ impl JobHost {
         self.problems.lock().values().cloned().collect()
     }
 
-    /// The lock of a location's catalog. A backup, a restore or a log holds it from choosing what to build on until
-    /// that is recorded, and a deletion from reading those records until it is done.
+    /// The lock of a location's catalog. A backup or a log holds it from choosing what to build on until that is
+    /// recorded, and the deletion of a backup from reading those records until nothing can use that backup.
     pub(crate) fn catalog(&self, location: &str) -> Arc<tokio::sync::Mutex<()>> {
         self.lock(location)
+    }
+
+    /// The lock of a location's deletions, including those of log files, and of a restore that is starting.
+    /// It is taken before the catalog's lock. Backups do not need it.
+    pub(crate) fn deletions(&self, location: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.lock(&format!("deletions in {location}"))
     }
 
     /// The lock with this name.

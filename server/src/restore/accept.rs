@@ -25,7 +25,7 @@ use super::hosted::Hosted;
 use super::names::Destination;
 use super::plan::moment;
 use super::{Cluster as _, END_OF_LOG, Plan, Restore, RestoreError, RestoreService, Result, refused};
-use crate::backup::{clock_lead_ms, locate};
+use crate::backup::{BackupError, clock_lead_ms, locate};
 use crate::doctor::words::duration;
 
 /// Metadata of an error.
@@ -178,7 +178,7 @@ impl<E: Engine> Call<E> {
         self.check_content(&source, &plan, &job.mappings, old).await?;
 
         // No backup is deleted from here until the job protects it.
-        let _catalog = placement.job_host().catalog(&job.location).lock_owned().await;
+        let _deletions = placement.job_host().deletions(&job.location).lock_owned().await;
         let tasks = plan.tasks(&job.mappings);
         if !failpoint::is_on(CLEAR_BEFORE_CHECKING) {
             plan.check_present(&tasks).await?;
@@ -210,7 +210,10 @@ impl<E: Engine> Call<E> {
     /// The URL of the location, the plan, and the warnings about it.
     async fn plan(&self, source: &RestoreSource) -> Result<(String, Plan, Vec<String>)> {
         let placement = &self.cluster.placement;
-        let (location, storage) = locate(placement, &self.service.locations, &source.location).map_err(Status::from)?;
+        let (location, storage) = match locate(placement, &self.service.locations, &source.location).await {
+            Err(BackupError::Storage(error)) => return Err(error.into()),
+            located => located.map_err(Status::from)?,
+        };
         if self.request.to_is_date || self.request.to_is_second || source.age_s.is_some() {
             self.check_clock(&storage, source.to).await?;
         }
@@ -226,7 +229,7 @@ impl<E: Engine> Call<E> {
         }
         let plan = Plan::of_request(storage, &request).await?;
         drop(catalog);
-        let notes = notes(&plan, &location, &request).await;
+        let notes = notes(&plan, &self.service.locations, &location, &request).await;
         Ok((location, plan, notes))
     }
 

@@ -12,12 +12,18 @@ use super::{END_OF_LOG, Result, refused};
 /// `own` is the cluster into which a part is restored, or 0.
 pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments: (u64, u64)) -> Result<Vec<Entry>> {
     let mut entries = storage.backups().await?;
-    let mut histories = storage.histories(&entries).await?;
+    let (all, owners) = (storage.histories(&entries).await?, storage.owners().await?);
+    let is_guest = |it: &History| owners.is_guest(it.id) && it.cluster_id != own;
     if named == 0 && moments.0 == END_OF_LOG {
-        check_no_later_log(storage, &histories).await?;
+        check_no_later_log(storage, &owners, &all, own).await?;
     }
-    if named == 0 && histories.len() > 1 {
-        for later in histories.clone() {
+    let (mut histories, is_open) = (all.clone(), named == 0 && all.len() > 1);
+    if is_open {
+        // A guest may be a rehearsal, so it replaces no other history.
+        for later in &all {
+            if is_guest(later) {
+                continue;
+            }
             let is_base = |it: &&Entry| {
                 matches!(it.state, State::Complete(it) if it.cluster_id == later.id)
                     && (moments.0 == 0 || it.id <= moments.1)
@@ -26,32 +32,47 @@ pub(super) async fn backups_of(storage: &Storage, named: u64, own: u64, moments:
             let descent = storage.extension(base.id).await?;
             // If the parent went on writing after the restore, that was a rehearsal.
             let parent = |it: &History| if it.to < descent.restored_at { descent.restored_cluster } else { 0 };
-            histories.retain(|it| !is_replaced(it, &later, parent(it), own));
+            histories.retain(|it| !is_replaced(it, later, parent(it), own));
         }
-        drop_guests(&mut histories, &storage.owners().await?, own);
+        drop_guests(&mut histories, &owners, own);
     }
-    if !failpoint::is_on(MIX_HISTORIES)
-        && let Some(id) = choose(histories, named, moments)?
-    {
+    if failpoint::is_on(MIX_HISTORIES) {
+        return Ok(entries);
+    }
+    let chosen = choose(histories, named, moments)?;
+    // The owner's backups from before that time may have expired.
+    if is_open && all.iter().any(|it| is_guest(it) && it.from <= moments.1 && chosen.is_none_or(|id| id == it.id)) {
+        return ask_for_one_of(&all);
+    }
+    if let Some(id) = chosen {
         entries.retain(|entry| !matches!(entry.state, State::Complete(it) if it.cluster_id != id));
     }
     Ok(entries)
 }
 
-/// The latest moment may be in a history that has a log, but no backup yet.
+/// The latest moment may be in a history that has a log, but no backup yet: the owner's or a guest's.
 /// The owner's log is the latest from its start on: its first segment comes later, as may the former owner's last.
-async fn check_no_later_log(storage: &Storage, histories: &[History]) -> Result<()> {
-    let current = storage.owners().await?.current().filter(|_| histories.iter().all(|it| !it.is_current));
-    let (Some(current), Some(last)) = (current, histories.iter().max_by_key(|it| it.to)) else { return Ok(()) };
-    if !storage.has_log(current.history).await? {
-        return Ok(());
+async fn check_no_later_log(storage: &Storage, owners: &Owners, histories: &[History], own: u64) -> Result<()> {
+    let Some(last) = histories.iter().max_by_key(|it| (!owners.is_guest(it.id), it.to)) else { return Ok(()) };
+    for id in storage.log_clusters().await? {
+        let is_current = owners.current().is_some_and(|claim| claim.history == id);
+        let counts = is_current || owners.is_guest(id) && !has_own(histories, own);
+        let after = if is_current { 0 } else { last.to };
+        if counts && histories.iter().all(|it| it.id != id) && storage.last_logged(id).await? > after {
+            return refused(format!(
+                "the latest log is of history {id}, which has no backup; use --history {} to restore an earlier \
+                 history as of {}",
+                last.id,
+                moment(last.to)
+            ));
+        }
     }
-    refused(format!(
-        "the latest log is of history {}, which has no backup; use --history {} to restore an earlier history as of {}",
-        current.history,
-        last.id,
-        moment(last.to)
-    ))
+    Ok(())
+}
+
+/// True if the cluster that asks for a part has a backup.
+fn has_own(histories: &[History], own: u64) -> bool {
+    own != 0 && histories.iter().any(|it| it.cluster_id == own)
 }
 
 /// True if another cluster began `later` after the end of `earlier`, and was restored from it or asks for its own keys.
@@ -64,7 +85,7 @@ fn is_replaced(earlier: &History, later: &History, parent: u64, own: u64) -> boo
 /// A guest is a rehearsal if the owner has written after it. It is no candidate for the keys of another cluster either.
 fn drop_guests(histories: &mut Vec<History>, owners: &Owners, own: u64) {
     let owned_to = histories.iter().filter(|it| !owners.is_guest(it.id)).map(|it| it.to).max().unwrap_or(0);
-    let has_own = histories.iter().any(|it| own != 0 && it.cluster_id == own);
+    let has_own = has_own(histories, own);
     histories.retain(|it| !owners.is_guest(it.id) || it.cluster_id == own || !has_own && it.to > owned_to);
 }
 
@@ -87,8 +108,13 @@ fn choose(mut histories: Vec<History>, named: u64, (first, last): (u64, u64)) ->
     if histories.len() <= 1 {
         return Ok(histories.first().map(|it| it.id));
     }
+    ask_for_one_of(&histories)
+}
+
+fn ask_for_one_of<T>(histories: &[History]) -> Result<T> {
     let line = |it: &History| {
-        format!("\n  history {} of cluster {}: from {} to {}", it.id, it.cluster_id, moment(it.from), moment(it.to))
+        let (from, to, owner) = (moment(it.from), moment(it.to), if it.is_current { " (the owner)" } else { "" });
+        format!("\n  history {} of cluster {}{owner}: from {from} to {to}", it.id, it.cluster_id)
     };
     // The message travels in a header of limited size.
     let newest = String::from_iter(histories.iter().rev().take(8).map(line));

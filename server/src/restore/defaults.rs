@@ -1,7 +1,9 @@
 //! What a request means where it names no backup, no timestamp, or a history as the cluster's status shows it.
 //! The warnings about such a choice are sent before the restore changes anything.
 
-use nokv_backup::{State, Storage, Timeline};
+use std::collections::BTreeSet;
+
+use nokv_backup::{Locations, State, Storage, Timeline};
 use nokv_proto::nokvpb::{RestoreRequest, RestoreSource};
 
 use super::plan::moment;
@@ -33,9 +35,9 @@ pub(super) async fn named_history(storage: &Storage, request: &RestoreRequest) -
     Ok(request.history)
 }
 
-/// Warnings about the data in `location` that `plan` does not restore, although the request has not excluded it.
-pub(super) async fn notes(plan: &Plan, location: &str, request: &RestoreRequest) -> Vec<String> {
-    let RestoreSource { backup, to, .. } = request.source.clone().unwrap_or_default();
+/// Warnings about the data that `plan` does not restore from `location`, although the request has not excluded it.
+pub(super) async fn notes(plan: &Plan, locations: &Locations, location: &str, request: &RestoreRequest) -> Vec<String> {
+    let RestoreSource { backup, to, location: named, .. } = request.source.clone().unwrap_or_default();
     if backup != 0 {
         return Vec::new();
     }
@@ -44,10 +46,16 @@ pub(super) async fn notes(plan: &Plan, location: &str, request: &RestoreRequest)
         Err(error) => vec![format!("could not check whether the location has newer data: {error}")],
     };
     if to == 0 || to == END_OF_LOG {
+        let mut newer = BTreeSet::new();
         for folder in plan.storage.newer_folders().await {
+            newer.insert(format!("{location}/{folder}"));
+        }
+        if named.is_empty() {
+            newer.extend(locations.newer_than(location, &plan.storage).await);
+        }
+        for url in newer {
             notes.push(format!(
-                "{location}/{folder} has newer data, which this restore does not use; see `nokv backup list \
-                 --location {location}/{folder}`"
+                "{url} has newer data, which this restore does not use; see `nokv backup list --location {url}`"
             ));
         }
     }

@@ -179,7 +179,7 @@ pub(super) struct ScheduleArgs {
     /// Retention period, such as 7d. Older scheduled backups are deleted, except for the last two full backups
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     pub(super) keep: Duration,
-    /// Run all checks and show the backups that retention would delete, but change nothing
+    /// Run all checks and show the backups that retention can delete, but change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Leave out users, roles and tokens

@@ -25,6 +25,8 @@ const FULL_EVERY: Duration = Duration::from_secs(86_400);
 const FLUSH_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// A schedule that has failed tries again within this time.
 const RETRY_MAX: Duration = Duration::from_secs(70);
+/// A problem whose cause was removed is reported for less than this time.
+const STALE_MAX: Duration = Duration::from_secs(15);
 
 pub(super) async fn enable(args: &EnableArgs) -> Result<Answer, Failure> {
     let EnableArgs { cluster, consent, owner, flush_interval, .. } = args;
@@ -46,7 +48,7 @@ pub(super) async fn enable(args: &EnableArgs) -> Result<Answer, Failure> {
         return Ok(answer);
     }
     if let Some(backups) = schedule::expired(&checked).filter(|_| !consent.yes && !consent.shows_preview()) {
-        let failure = Failure::refused(format!("with this --keep, retention would delete {backups}"));
+        let failure = Failure::refused(format!("with this --keep, retention can delete {backups}"));
         return Err(failure.with_advice("check --keep, and add --yes to delete them"));
     }
     let at = LocationArgs { location: checked.location, cluster: cluster.clone() };
@@ -56,10 +58,19 @@ pub(super) async fn enable(args: &EnableArgs) -> Result<Answer, Failure> {
         set.map_err(|it| it.after_change("the log backup is running, but the schedule is not; repeat the command"))?;
     let status = Box::pin(await_first_backup(cluster, set, log_start)).await;
     let advice = "backups are enabled, and the cluster retries them; see `nokv backup status`";
-    Ok(answer(cluster, &status.map_err(|failure| failure.after_change(advice))?))
+    let status = status.map_err(|failure| failure.after_change(advice))?;
+    Ok(match is_in_order(&status, log_start) {
+        true => answer(cluster, &status),
+        false => answer(cluster, &status).with_exit(Exit::Undetermined).with_note(advice.to_owned()),
+    })
 }
 
-/// Waits for a scheduled backup that the log continues, and returns the status.
+/// True if there is no problem, and the files in the location restore a time from the start of the log on.
+fn is_in_order(status: &BackupStatus, log_start: u64) -> bool {
+    status.problems.is_empty() && status.restorable.last().is_some_and(|it| it.to_ts >= log_start)
+}
+
+/// Waits for a scheduled backup that the log continues, and then briefly for a status that is in order.
 async fn await_first_backup(
     cluster: &ClusterArgs,
     mut seen: BackupScheduleResponse,
@@ -79,7 +90,15 @@ async fn await_first_backup(
         sleep(log::POLL).await;
         seen = schedule::get(cluster).await?;
     }
-    ask(cluster).await
+    let began = Instant::now();
+    loop {
+        let status = ask(cluster).await?;
+        if is_in_order(&status, log_start) || began.elapsed() >= STALE_MAX {
+            return Ok(status);
+        }
+        bar.tick();
+        sleep(log::POLL).await;
+    }
 }
 
 async fn ask(cluster: &ClusterArgs) -> Result<BackupStatus, Failure> {
@@ -117,12 +136,17 @@ fn answer(cluster: &ClusterArgs, status: &BackupStatus) -> Answer {
     let (location, key) = (Some(&status.location), Some(&status.key_fingerprint));
     let (location, key) = (location.filter(|it| !it.is_empty()), key.filter(|it| !it.is_empty()));
     let log_state = status.log.as_ref().map(log::state_of);
+    let is_known = !status.is_unknown;
+    let if_known = |text: String| Some(if is_known { text } else { "unknown".to_owned() });
     let lines = [
-        ("restorable:", Some(restorable(status))),
+        ("restorable:", if_known(restorable(status))),
         ("location:", location.cloned()),
         ("schedule:", status.schedule.as_ref().map(schedule::describe)),
         ("log backup:", log_state.map(str::to_owned)),
-        ("backups:", Some(format!("{full_backups} full, {incremental_backups} incremental, {}", HumanBytes(*bytes)))),
+        (
+            "backups:",
+            if_known(format!("{full_backups} full, {incremental_backups} incremental, {}", HumanBytes(*bytes))),
+        ),
         ("encryption:", key.map(|fingerprint| format!("key {fingerprint}"))),
     ];
     let mut lines = Vec::from(lines.map(|(label, value)| format!("{label:13}{}", value.as_deref().unwrap_or("none"))));
@@ -130,9 +154,11 @@ fn answer(cluster: &ClusterArgs, status: &BackupStatus) -> Answer {
     lines.extend(problems.is_empty().then(|| "no problems found".to_owned()));
     let problem_json = |it: &Problem| json!({ "check": it.check, "cause": it.cause, "remedy": it.remedy });
     let value = json!({
-        "restorable": intervals_json(&status.restorable), "location": location, "log_state": log_state,
-        "schedule": status.schedule.as_ref().map(schedule::to_json), "full_backups": full_backups,
-        "incremental_backups": incremental_backups, "bytes": bytes, "key_fingerprint": key,
+        "restorable": is_known.then(|| intervals_json(&status.restorable)), "location": location,
+        "log_state": log_state, "schedule": status.schedule.as_ref().map(schedule::to_json),
+        "full_backups": is_known.then_some(full_backups),
+        "incremental_backups": is_known.then_some(incremental_backups),
+        "bytes": is_known.then_some(bytes), "key_fingerprint": key,
         "problems": problems.iter().map(problem_json).collect::<Value>(),
     });
     said(cluster.output.json, lines.join("\n"), &value).with_notes(&status.notes)

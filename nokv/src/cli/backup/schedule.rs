@@ -1,5 +1,5 @@
 //! `nokv backup schedule set`, `show` and `remove`. Each prints the schedule as it is afterwards.
-//! `set` first asks which backups the new retention period would delete.
+//! `set` first asks which backups the new retention period can delete.
 
 use nokv_proto::nokvpb::{
     BackupSchedule, BackupSchedulePreview, BackupScheduleResponse, GetBackupScheduleRequest, SetBackupScheduleRequest,
@@ -66,7 +66,7 @@ pub(super) async fn check(
     Ok(Box::pin(response).await?.into_inner())
 }
 
-/// The backups that retention would delete at once, if there are any.
+/// The backups that the retention period does not need, if there are any.
 pub(super) fn expired(checked: &BackupSchedulePreview) -> Option<String> {
     let (first, last) = (checked.expired.first()?, checked.expired.last()?);
     Some(format!("{} from {} to {}", counted(checked.expired.len() as u64, "backup"), date_of(*first), date_of(*last)))
@@ -81,7 +81,7 @@ pub(super) async fn preview(
     let preview = cluster.placement()?.preview(format!("schedule backups {settings}")).await?;
     Ok(preview
         .item("location", checked.location.as_str())
-        .line(format!("to delete: {}", expired(checked).unwrap_or_else(|| "nothing".to_owned())))
+        .line(format!("can be deleted: {}", expired(checked).unwrap_or_else(|| "nothing".to_owned())))
         .field("backups_str", Vec::from_iter(checked.expired.iter().map(u64::to_string)))
         .field("backups", checked.expired.clone())
         .harmless_if(checked.expired.is_empty()))
@@ -106,7 +106,7 @@ async fn run_set(args: &ScheduleArgs) -> Result<Answer, Failure> {
     }
     // Below cluster version 0.5 there is no preview. The change reports any other error itself.
     if let Some(backups) = checked.ok().as_ref().and_then(expired) {
-        note(&format!("with this --keep, retention deletes {backups}"));
+        note(&format!("with this --keep, retention can delete {backups}"));
     }
     Ok(answer(cluster, set(cluster, &request).await?))
 }

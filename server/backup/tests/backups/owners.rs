@@ -132,7 +132,11 @@ async fn a_location_without_claims_belongs_to_its_last_writer() {
     storage.write_manifest(&Manifest { timestamp: 30, cluster_id: 8, parts, ..Manifest::default() }).await.unwrap();
     assert_eq!(claim(&storage, &mut cluster(8)).await, Err(Denied::Foreign(7)));
     let (owners, mut recovered) = (storage.owners().await.unwrap(), cluster(7));
-    assert!(Storage::new(storage.target.clone(), None).claim_for(&owners, &cluster(9)).await.is_err());
+    for take_over in [false, true] {
+        let (without_key, claimant) =
+            (Storage::new(storage.target.clone(), None), Claimant { take_over, ..cluster(9) });
+        assert!(matches!(without_key.claim_for(&owners, &claimant).await, Err(Error::WrongKey { .. })), "{take_over}");
+    }
     begin(&mut recovered, Cause::Recovery, 701, 0);
     assert_eq!(storage.claim_for(&owners, &recovered).await.unwrap().unwrap().history, 701);
     assert_eq!(claim(&storage, &mut cluster(7)).await, Ok(7));

@@ -53,10 +53,10 @@ async fn an_unrestricted_node_opens_only_backup_files_and_begins_only_in_an_empt
     let directory = tempfile::tempdir().unwrap();
     let locations = Locations::unrestricted(|location: &Location| location.target(&S3Settings::default()), None);
     let open = |name: &str| locations.open(directory.path().join(name).to_str().unwrap()).unwrap();
-    for folder in ["empty/lost+found", "used", "data/empty"] {
+    for folder in ["empty/lost+found", "used/backups/20250101/data", "used/log/2025", "data/empty"] {
         fs::create_dir_all(directory.path().join(folder)).unwrap();
     }
-    for file in ["used/notes", "data/NOKV"] {
+    for file in ["used/notes", "used/backups/20250101/manifest", "data/NOKV"] {
         fs::write(directory.path().join(file), "").unwrap();
     }
     for (name, reason) in [("missing", "does not exist"), ("used", "is not empty"), ("data/empty", "data directory")] {
@@ -66,6 +66,7 @@ async fn an_unrestricted_node_opens_only_backup_files_and_begins_only_in_an_empt
     assert_eq!(open("empty").objection().await, Ok(None));
     write_sample(&open("empty")).await;
     assert_eq!(open("empty").objection().await, Ok(None), "it is a location now");
+    assert_eq!(sample("0.3-encrypted").objection().await, Ok(None), "it has no claim");
 }
 
 fn sample(name: &str) -> Storage {

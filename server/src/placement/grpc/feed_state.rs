@@ -44,7 +44,7 @@ impl<E: Engine> FeedStateService<E> {
             return Ok(Err((ErrorCode::ReadOnly, "a standby has no log backup; start it on the primary".to_owned())));
         }
         let locations = host.locations.lock().clone();
-        let target = locate(placement, &locations, &asked.target);
+        let target = locate(placement, &locations, &asked.target).await;
         let (target, storage) = match (version.require(Feature::LogBackup), target) {
             (Err(disabled), _) => return Ok(Err((ErrorCode::Refused, disabled.to_string()))),
             (_, Err(error)) => return refuse(error),
@@ -69,7 +69,8 @@ impl<E: Engine> FeedStateService<E> {
         if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
             match storage.check_log_task(history, stopped.id).await {
                 Err(error) if error.is_retryable() => return Ok(Err((ErrorCode::Refused, error.to_string()))),
-                Err(_) if stopped.target != target => {}
+                // In a location that was emptied on purpose, the log starts now, and a schedule makes a backup for it.
+                Err(_) if stopped.target != target || take_over => {}
                 _ => begun = stopped,
             }
         }

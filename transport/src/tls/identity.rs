@@ -405,8 +405,7 @@ impl Tls {
             }
         });
         let shaken = timeout(HANDSHAKE_MAX, handshake).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let is_failure = |error: &io::Error| !is_lost(error) && !error.get_ref().is_some_and(|it| it.is::<HeldOff>());
-        if shaken.as_ref().is_err_and(is_failure) {
+        if shaken.as_ref().is_err_and(is_failed_authentication) {
             self.shared.failures.add(from);
         }
         shaken
@@ -424,6 +423,13 @@ impl Tls {
 async fn linger(mut stream: TcpStream, _permit: OwnedSemaphorePermit) -> io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+}
+
+/// True if the rate limit counts this error. A client that rejects the server's certificate has not tried to
+/// authenticate, and a closed connection would hide the cause from the client's user.
+fn is_failed_authentication(error: &io::Error) -> bool {
+    let is_alert = |cause: Option<&rustls::Error>| matches!(cause, Some(rustls::Error::AlertReceived(_)));
+    !is_lost(error) && !error.get_ref().is_some_and(|it| it.is::<HeldOff>() || is_alert(it.downcast_ref()))
 }
 
 /// Too many handshakes with this address have failed just now.

@@ -51,3 +51,17 @@ async fn the_hello_of_a_caller_that_has_gone_is_not_read() {
     let error = tls.accept(server, "grpc").await.unwrap_err();
     assert!(is_lost(&error), "{error}");
 }
+
+#[tokio::test]
+async fn a_client_that_rejects_the_server_keeps_learning_why() {
+    let tls = Tls::with(Authority::new().node("elsewhere.test"), Default::default()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    for _ in 0..500 {
+        let dialled = dial(Some(&tls), &address, Protocol::Http2, || TcpStream::connect(&address));
+        let (dialled, _) =
+            tokio::join!(dialled, async { tls.accept(listener.accept().await.unwrap().0, "grpc").await });
+        let error = dialled.unwrap_err().to_string();
+        assert!(error.contains("not valid for name"), "{error}");
+    }
+}

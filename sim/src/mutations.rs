@@ -128,7 +128,7 @@ pub const MUTATIONS: [Mutation; 166] = [
     mutation(failpoint::OVERLOOK_MEMBERS_LABELS, "placement: members", 50),
     mutation(failpoint::MOVE_THROUGH_EXTRA_VOTER, "moves*", 40),
     mutation(failpoint::PROMOTE_EMPTY_LEARNER, "moves*", 40),
-    mutation(failpoint::FORGET_EARLY_TRANSFER, "moves*", 40),
+    mutation(failpoint::STAY_IN_JOINT_STATE, "moves*", 40),
     mutation(failpoint::KEEP_THREE_MEMBERS, "placement: members", 50),
     mutation(failpoint::KEEP_SETTINGS_IN_MEMORY, "placement: settings", 50),
     mutation(failpoint::KEEP_EVENTS_IN_MEMORY, "placement: settings", 50),

@@ -17,7 +17,7 @@
 //!    leader has applied the change. A leader that the change demotes transfers its leadership first.
 
 use nokv_engine::fail_point;
-use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER, REMOVED_LEADER_GOES_ON};
+use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER, REMOVED_LEADER_GOES_ON, STAY_IN_JOINT_STATE};
 use nokv_proto::metapb::{Peer as Member, PeerRole, Region, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_proto::try_again;
@@ -47,6 +47,7 @@ impl Peer {
 
     /// Proposes to leave the joint state, if this peer is the leader and no other change is in flight.
     pub(super) fn leave_joint(&mut self) {
+        fail_point!(STAY_IN_JOINT_STATE, return);
         if !self.leads() || !is_joint(&self.region) || self.why_no_change().is_some() || self.hand_over_before_leaving()
         {
             return;

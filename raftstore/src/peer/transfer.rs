@@ -12,7 +12,7 @@
 //!    `peer/observe.rs::abandon_leadership` notifies those who wait. The new leader serves once it has applied the
 //!    first entry of its term.
 
-use nokv_engine::failpoint::{self, FORGET_EARLY_TRANSFER, KEEP_LEASE_AT_TRANSFER};
+use nokv_engine::failpoint::{self, KEEP_LEASE_AT_TRANSFER};
 use nokv_proto::metapb::PeerRole;
 use nokv_transport::{PeerId, StoreId};
 use raft::eraftpb::Message;
@@ -70,7 +70,7 @@ impl Peer {
     pub(super) fn campaign_for_transfer(&mut self, message: Message) -> Result<(), StoreError> {
         self.step_raft(message.clone())?;
         let is_ignored = self.raw.raft.state == StateRole::Follower && self.term() == message.term;
-        self.handover.ignored = (is_ignored && !failpoint::is_on(FORGET_EARLY_TRANSFER)).then(|| Box::new(message));
+        self.handover.ignored = is_ignored.then(|| Box::new(message));
         Ok(())
     }
 

@@ -31,12 +31,16 @@ impl Access {
         let mut complaint = String::new();
         // A placement that was out of reach may have lost a change, and have given its revision to another.
         let mut is_kept = false;
+        // Access control cannot be enabled until placement has heard from this node.
+        let mut is_heard = false;
         loop {
             let mut is_new = false;
             let known = self.rules_for_long();
             // A table that could not be kept is asked for again, until it is.
             let has_last = known.is_known() && is_kept;
-            match ask(&link, &known, has_last, store, requires_tls).await.ok() {
+            let response = ask(&link, &known, has_last, store, requires_tls).await.ok();
+            is_heard |= response.is_some();
+            match response {
                 // Placement has lost changes, or knows no permissions: an older table may allow what was revoked.
                 Some(response) if response.revision < known.revision() => {
                     let before = std::mem::replace(&mut complaint, OLDER_TABLE.to_owned());
@@ -57,7 +61,7 @@ impl Access {
                 None => is_kept = false,
             }
             // Placement learns soon that this node has the new table: somebody may wait for that.
-            let is_known = self.rules().is_known() && !is_new;
+            let is_known = is_heard && self.rules().is_known() && !is_new;
             tokio::time::sleep(if is_known { every } else { EVERY_AT_FIRST }).await;
         }
     }

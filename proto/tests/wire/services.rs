@@ -180,6 +180,7 @@ fn servers_answer_under_the_names_that_clients_call() {
         etcdserverpb::cluster_server::SERVICE_NAME,
         nokvpb::admin_server::SERVICE_NAME,
         nokvpb::backup_server::SERVICE_NAME,
+        nokvpb::backup_policy_server::SERVICE_NAME,
         nokvpb::change_feed_server::SERVICE_NAME,
         nokvpb::cluster_settings_server::SERVICE_NAME,
         nokvpb::confirmation_server::SERVICE_NAME,

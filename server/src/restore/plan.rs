@@ -263,7 +263,8 @@ async fn log_plan(storage: &Storage, base: &Manifest, to: u64) -> Result<(log::P
         && let Some(end) = storage.log_end(base.cluster_id, base.timestamp).await.ok().filter(|&end| end < to)
     {
         return refused(format!(
-            "the log backup does not cover {}: the latest moment is {}; use --to latest, or see `nokv backup list`",
+            "the log backup does not cover {}: the latest moment is {}; if the log backup is running, repeat the \
+             command after its next upload; otherwise use --to latest",
             moment(to),
             moment(end)
         ));
@@ -328,7 +329,7 @@ mod tests {
         let encrypted = Storage::new(plain.target.clone(), nokv_backup::EncryptionKey::parse(&"a".repeat(64)).ok());
         let refusal = async |to| Plan::read(plain.clone(), 0, to).await.unwrap_err().to_string();
         assert!(refusal(99).await.contains("before 99 (1970-01-01T00:00:00Z)"));
-        assert!(refusal(101).await.contains("100 (1970-01-01T00:00:00Z); use --to latest"));
+        assert!(refusal(101).await.contains("100 (1970-01-01T00:00:00Z); if the log backup is running, repeat"));
         encrypted.write_manifest(&plain.manifest(100).await.unwrap()).await.unwrap();
         assert!(refusal(0).await.contains("`nokv serve`"));
         assert!(matches!(crate::backup::list(&plain).await, Err(Error::WrongKey { .. })));

@@ -17,7 +17,7 @@
 //!    leader has applied the change. A leader that the change demotes transfers its leadership first.
 
 use nokv_engine::fail_point;
-use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER, REMOVED_LEADER_GOES_ON, STAY_IN_JOINT_STATE};
+use nokv_engine::failpoint::{self, PROMOTE_EMPTY_LEARNER, REMOVED_LEADER_GOES_ON};
 use nokv_proto::metapb::{Peer as Member, PeerRole, Region, RegionEpoch};
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_proto::try_again;

@@ -90,7 +90,7 @@ pub(super) async fn get(State(api): State<Arc<Api>>, uri: Uri) -> Result<Respons
 pub(super) async fn put(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMap, body: Body) -> Result<StatusCode> {
     let name = name(&uri)?;
     // Whether there is one does not always show before it is read.
-    let body = whole(body, INDEXES_BYTES_MAX).await?;
+    let body = whole(&headers, body, INDEXES_BYTES_MAX).await?;
     let BucketBody { shard_by, shards, indexes } =
         if body.is_empty() { BucketBody::default() } else { json(&headers, body.into()).await?.0 };
     let distribution = Distribution::parse(shard_by.as_deref(), shards)?;
@@ -100,7 +100,7 @@ pub(super) async fn put(State(api): State<Arc<Api>>, uri: Uri, headers: HeaderMa
     let is_new = api.buckets.put(api.client(), &name, &distribution, wanted).await?;
     if has_indexes && !is_new {
         tokio::spawn(async move {
-            if let Err(error) = finish_indexes(api.client(), &name).await {
+            if let Err(error) = finish_indexes(api.client(), &name, api.gateway.log()).await {
                 warn!(api.gateway.log(), "failed to finish building an index; will retry"; "error" => %error);
             }
         });

@@ -20,7 +20,6 @@ use serde::Serialize;
 use super::many_keys::listing;
 use super::problem::{Problem, Result};
 use super::query::Query;
-use super::request_body::check_plain;
 use super::routes::{Api, Target};
 use super::spool::Spool;
 use super::text::Item;
@@ -32,6 +31,11 @@ use crate::limits::budget::{INPUT, NO_INPUT_MEMORY};
 use crate::limits::memory::Held;
 use crate::records::{FileEntry, Format, InvalidFile, Options, RECORD_BYTES_MAX, RecordReader, Repeats};
 
+/// The query parameters of a load.
+pub(super) const OPTIONS: [&str; 12] = {
+    let ([a, b, c, d, e, f, g, h, i], [j, k, l]) = (Options::NAMES, Options::LATER_NAMES);
+    [a, b, c, d, e, f, g, h, i, j, k, l]
+};
 const LINES: &str = "application/x-ndjson";
 const BINARY: &str = "application/octet-stream";
 /// Time in which the sender has to send something.
@@ -61,7 +65,6 @@ pub(super) async fn load(
     body: Body,
 ) -> Result<Json<LoadAnswer>> {
     let options = options(&target.area, &uri, &headers)?;
-    check_plain(&headers)?;
     let mut input = Input { spool: Spool::default(), body: Some(body) };
     let mut is_unverified = false;
     if options.format == Some(Format::Export) {
@@ -110,18 +113,12 @@ fn options(area: &Area, uri: &Uri, headers: &HeaderMap) -> Result<Options> {
         }
     };
     let mut options = Options::new(Some(format), *area != Area::Plain);
-    // Release 0.2 ignores the charset and the query of the formats that it accepts.
-    let names = [&Options::NAMES[..], &Options::LATER_NAMES].concat();
-    let mut members = uri.query().unwrap_or_default().split('&');
-    let has_options = members.any(|member| names.contains(&member.split('=').next().unwrap_or_default()));
-    if format != Format::Csv && !has_options {
-        return Ok(options);
-    }
+    // Only CSV has a charset: JSON is UTF-8 (RFC 8259), whatever its media type says.
     if let Some(charset) = parts.find_map(|part| part.strip_prefix("charset=")).filter(|_| format == Format::Csv) {
         options.set("encoding", charset.trim_matches('"').as_bytes()).map_err(Problem::invalid)?;
     }
-    let query = Query::parse(uri.query(), &names)?;
-    for name in names.iter().copied() {
+    let query = Query::parse(uri.query())?;
+    for name in OPTIONS {
         query.given(name).map_or(Ok(()), |value| options.set(name, &value)).map_err(Problem::invalid)?;
     }
     Ok(options)
@@ -245,7 +242,7 @@ pub(super) async fn export(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let query = Query::parse(uri.query(), &["prefix", "start", "end", "at"])?;
+    let query = Query::parse(uri.query())?;
     let listing = listing(&query, LIMIT_MAX)?;
     let at = query.version("at")?;
     let is_binary = headers.get_all(header::ACCEPT).iter().any(|accepted| accepted.as_bytes() == BINARY.as_bytes());

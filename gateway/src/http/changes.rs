@@ -53,7 +53,7 @@ pub(super) async fn subscribe(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response> {
-    let query = Query::parse(uri.query(), &["prefix", "from", "positions"])?;
+    let query = Query::parse(uri.query())?;
     let (name, _) = bucket_of(uri.path())?.ok_or_else(missing)?;
     let has_positions = query.flag("positions")?;
     let position = match last_event_id(&headers)?.or(query.version("from")?.map(FeedPosition::from)) {

@@ -7,6 +7,8 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use nokv_client::ScanRange;
 use serde::{Deserialize, Serialize};
@@ -24,23 +26,22 @@ use crate::kv::transact::STEPS_MAX;
 
 /// Entries on a page, unless it is said how many.
 const LIMIT: usize = 100;
+/// The beginning of a cursor whose rest is a key in base64.
+const ENCODED: &str = "~nokv~base64~";
 
 /// A page of a range.
 #[derive(Debug, Serialize)]
 pub(super) struct PageBody {
     items: Vec<Item>,
     at: String,
-    /// The key to go on after; null at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<Option<String>>,
+    /// The `after` of the next page; null at the end.
+    next: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_base64: Option<String>,
 }
 
 pub(super) async fn list(State(api): State<Arc<Api>>, target: Target, uri: Uri) -> Result<Json<PageBody>> {
-    let known =
-        ["prefix", "start", "end", "after", "limit", "reverse", "keys_only", "at", "index", "equals", "from", "to"];
-    let query = Query::parse(uri.query(), &known)?;
+    let query = Query::parse(uri.query())?;
     let listing = listing(&query, LIMIT)?;
     let search = search(&query)?;
     let at = match query.version("at")? {
@@ -57,17 +58,26 @@ pub(super) async fn list(State(api): State<Arc<Api>>, target: Target, uri: Uri) 
             return Err(Problem::invalid("indexes are supported only in buckets, not for plain keys"));
         }
     };
-    let next = page.items.last().filter(|_| page.has_more).map(|(key, _)| as_text(key));
-    let (next, next_base64) = match next {
-        None => (Some(None), None),
-        Some(Ok(text)) => (Some(Some(text)), None),
-        Some(Err(base64)) => (None, Some(base64)),
-    };
+    let last = page.items.last().filter(|_| page.has_more).map(|(key, _)| key);
+    let (next, next_base64) = (last.map(cursor), last.and_then(|key| as_text(key).err()));
     let item = |(key, value): &(Bytes, Option<Bytes>)| match value {
         None => Item::new(key),
         Some(value) => Item::new(key).with_value(Some(value)),
     };
     Ok(Json(PageBody { items: page.items.iter().map(item).collect(), at: at.to_string(), next, next_base64 }))
+}
+
+/// The text that stands for `key` in `next` and `after`: the key itself, unless it is binary or looks encoded.
+fn cursor(key: &Bytes) -> String {
+    match std::str::from_utf8(key) {
+        Ok(text) if !text.starts_with(ENCODED) => text.to_owned(),
+        _ => format!("{ENCODED}{}", URL_SAFE_NO_PAD.encode(key)),
+    }
+}
+
+fn key_of_cursor(cursor: Bytes) -> Bytes {
+    let decoded = cursor.strip_prefix(ENCODED.as_bytes()).and_then(|rest| URL_SAFE_NO_PAD.decode(rest).ok());
+    decoded.map_or(cursor, Bytes::from)
 }
 
 /// What a query asks of an index, if it names one.
@@ -107,7 +117,7 @@ pub(super) fn listing(query: &Query, limit: usize) -> Result<Listing> {
     let asked = query.number("limit", 1..=LIMIT_MAX as u64)?;
     Ok(Listing {
         range: common(&range, &ScanRange::prefix(of("prefix"))),
-        after: query.bytes("after"),
+        after: query.bytes("after").map(key_of_cursor),
         limit: asked.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(limit),
         reverse: query.flag("reverse")?,
         keys_only: query.flag("keys_only")?,

@@ -8,9 +8,10 @@
 //! | --- | --- |
 //! | `serve.rs` | a connection, and the path of each request on it |
 //! | `unsent.rs` | keeps a connection from being evicted until its responses are sent |
+//! | `linger.rs` | discards the rest of a request body that was answered early |
 //! | `in_memory.rs` | requests of the simulator |
 //! | `guard.rs`, `callers.rs`, `throttle.rs` | requests that a browser was tricked into; who asks, and how much |
-//! | `routes.rs` | which path is served by what |
+//! | `routes.rs`, `inputs.rs` | which path is served by what, and with which inputs; rejects other inputs |
 //! | `one_key.rs`, `many_keys.rs`, `txn.rs`, `bulk.rs` | keys, ranges, transactions, streams |
 //! | `changes.rs` | the change feed of a bucket, as server-sent events |
 //! | `spool.rs` | the temporary copy of an export that is being verified |
@@ -29,6 +30,8 @@ mod changes;
 mod etags;
 mod guard;
 mod in_memory;
+mod inputs;
+mod linger;
 mod many_keys;
 mod once;
 mod one_key;

@@ -14,7 +14,7 @@ use super::etags::{Conditions, etag};
 use super::once::once;
 use super::problem::{Problem, Result};
 use super::query::Query;
-use super::request_body::{check_whole, whole};
+use super::request_body::whole;
 use super::routes::{Api, Target};
 use super::text::Item;
 use crate::kv::area::{Area, Entry, NewValue};
@@ -24,11 +24,13 @@ use crate::kv::transact::{delete as delete_key, put as put_value, transact};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const BINARY: HeaderValue = HeaderValue::from_static("application/octet-stream");
+/// A stored document runs no scripts in a browser, and does not share the gateway's origin.
+const SANDBOX: HeaderValue = HeaderValue::from_static("sandbox");
 /// The longest time to live, a hundred years: in seconds.
 pub(crate) const TTL_MAX: u64 = 3_155_760_000;
 
 pub(super) async fn get(State(api): State<Arc<Api>>, target: Target, uri: Uri, headers: HeaderMap) -> Result<Response> {
-    let at = Query::parse(uri.query(), &["at"])?.version("at")?;
+    let at = Query::parse(uri.query())?.version("at")?;
     let conditions = Conditions::of(&headers)?;
     let entry = read::get(api.client(), &target.area, &target.key, at).await?;
     // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
@@ -36,7 +38,9 @@ pub(super) async fn get(State(api): State<Arc<Api>>, target: Target, uri: Uri, h
     let version = entry.version.0;
     match conditions.tests.iter().find(|test| !test.holds(Some(&entry))) {
         Some(Test::Exists(false) | Test::NoneOf(_)) => {
-            Ok((StatusCode::NOT_MODIFIED, [(header::ETAG, etag(version))]).into_response())
+            // The policy also reaches a copy that was cached without it.
+            let answered = [(header::ETAG, etag(version)), (header::CONTENT_SECURITY_POLICY, SANDBOX)];
+            Ok((StatusCode::NOT_MODIFIED, answered).into_response())
         }
         Some(_) => Err(Problem::condition(Some(version))),
         None => Ok(answer(&target.key, entry, &headers)),
@@ -64,6 +68,7 @@ fn answer(key: &Bytes, entry: Entry, headers: &HeaderMap) -> Response {
     answered.insert(header::VARY, HeaderValue::from_static("accept"));
     // A value is data, whatever it looks like: no page of this host's.
     answered.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    answered.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
     response
 }
 
@@ -82,8 +87,8 @@ pub(super) async fn put(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response> {
-    check_whole(&headers)?;
-    let value = new_value(&target, &uri, &headers, whole(body, api.client().options().value_bytes_max).await?)?;
+    let bytes = whole(&headers, body, api.client().options().value_bytes_max).await?;
+    let value = new_value(&target, &uri, &headers, bytes)?;
     let conditions = Conditions::of(&headers)?;
     let once = once(target.area.account(), (&Method::PUT, &uri, &headers), &value.bytes, api.replay_window())?;
     let status = if conditions.is_new { StatusCode::CREATED } else { StatusCode::NO_CONTENT };
@@ -97,8 +102,7 @@ pub(super) async fn put(
 }
 
 fn new_value(target: &Target, uri: &Uri, headers: &HeaderMap, bytes: Bytes) -> Result<NewValue> {
-    let known: &[&str] = if target.area == Area::Plain { &[] } else { &["ttl"] };
-    let query = Query::parse(uri.query(), known)?;
+    let query = Query::parse(uri.query())?;
     if query.given("ttl").is_some_and(|ttl| ttl.is_empty()) {
         return Err(Problem::invalid("ttl is empty: specify the time to live in seconds, or omit it"));
     }
@@ -122,7 +126,6 @@ pub(super) async fn delete(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response> {
-    Query::parse(uri.query(), &[])?;
     let conditions = Conditions::of(&headers)?;
     let once = once(target.area.account(), (&Method::DELETE, &uri, &headers), &Bytes::new(), api.replay_window())?;
     if conditions.is_empty() && once.is_none() {

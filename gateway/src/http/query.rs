@@ -1,5 +1,5 @@
-//! The query of a request. What is not known, or comes twice, is refused: a word that is spelled wrong would otherwise
-//! list everything.
+//! The query of a request. `inputs.rs` has rejected the parameters that the route does not declare.
+//! A parameter that comes twice is rejected here.
 
 use bytes::Bytes;
 use nokv_client::Timestamp;
@@ -8,34 +8,31 @@ use super::etags::number;
 use super::problem::{Problem, Result};
 use super::text::percent_decode;
 
+/// The parameter that libraries add to bypass caches. It has no meaning.
+pub(super) const CACHE_BUSTER: &str = "_";
+
+/// The names of a query's members, with their encoded values.
+pub(super) fn members(text: Option<&str>) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let members = text.unwrap_or_default().split('&').filter(|member| !member.is_empty());
+    members.map(|member| member.split_once('=').map_or((member, None), |(name, value)| (name, Some(value))))
+}
+
 /// Members of a query, by name.
 #[derive(Debug, Default)]
 pub(super) struct Query(Vec<(String, Option<Bytes>)>);
 
 impl Query {
     /// # Errors
-    /// A name that is not among `known`, or comes twice.
-    pub(super) fn parse(text: Option<&str>, known: &[&str]) -> Result<Self> {
-        let mut members: Vec<(String, Option<Bytes>)> = Vec::new();
-        for member in text.unwrap_or_default().split('&').filter(|member| !member.is_empty()) {
-            let (name, value) = match member.split_once('=') {
-                Some((name, value)) => (name, Some(percent_decode(value, true)?)),
-                None => (member, None),
-            };
-            if !known.contains(&name) {
-                let text = if known.is_empty() {
-                    "this path accepts no query parameters".to_owned()
-                } else {
-                    format!("unknown query parameter {name:?}; expected one of {}", known.join(", "))
-                };
-                return Err(Problem::invalid(text));
-            }
-            if members.iter().any(|(before, _)| before == name) {
+    /// A name that comes twice, or a value with an invalid encoding.
+    pub(super) fn parse(text: Option<&str>) -> Result<Self> {
+        let mut parsed: Vec<(String, Option<Bytes>)> = Vec::new();
+        for (name, value) in members(text).filter(|(name, _)| *name != CACHE_BUSTER) {
+            if parsed.iter().any(|(before, _)| before == name) {
                 return Err(Problem::invalid(format!("duplicate query parameter {name:?}")));
             }
-            members.push((name.to_owned(), value));
+            parsed.push((name.to_owned(), value.map(|value| percent_decode(value, true)).transpose()?));
         }
-        Ok(Self(members))
+        Ok(Self(parsed))
     }
 
     /// A member's bytes, empty ones as well; `None` if it is left out.
@@ -79,15 +76,14 @@ mod tests {
 
     #[test]
     fn an_empty_member_is_none_and_a_wrong_one_an_error() {
-        let known = ["prefix", "limit", "reverse", "keys_only"];
-        let query = Query::parse(Some("prefix=a%2Fb+c&limit=7&reverse&keys_only="), &known).unwrap();
+        let query = Query::parse(Some("prefix=a%2Fb+c&limit=7&reverse&keys_only=")).unwrap();
         assert_eq!(query.bytes("prefix").unwrap(), "a/b c");
         assert_eq!((query.flag("reverse").unwrap(), query.flag("keys_only").unwrap()), (true, false));
         assert_eq!(query.number("limit", 1..=10).unwrap(), Some(7));
         assert!(query.number("limit", 1..=5).is_err());
         assert_eq!(query.number("prefix", 0..=5).unwrap_err().status, 400);
-        for wrong in ["prefx=a", "limit=1&limit=2", "prefix=%"] {
-            assert!(Query::parse(Some(wrong), &known).is_err(), "{wrong}");
+        for wrong in ["limit=1&limit=2", "prefix=%"] {
+            assert!(Query::parse(Some(wrong)).is_err(), "{wrong}");
         }
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
 
+use super::etags::number;
 use super::problem::{Problem, Result};
 use crate::kv::json_text::from_saved;
 
@@ -17,35 +18,20 @@ const BODY_TIME_MAX: Duration = Duration::from_secs(60);
 /// Bytes of a JSON body. What is in it has other bounds; base64 takes a third more.
 const JSON_BYTES_MAX: usize = 12 << 20;
 
-/// Refuses a part of a value, which would replace all of it.
-pub(super) fn check_whole(headers: &HeaderMap) -> Result<()> {
-    match headers.contains_key(header::CONTENT_RANGE) {
-        true => Err(Problem::invalid("Content-Range is not supported: send the whole value")),
-        false => Ok(()),
+/// The whole body. If its declared length exceeds the limit, none of it is requested.
+pub(super) async fn whole(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Bytes> {
+    let too_large = || {
+        let text = format!("the body exceeds the limit of {bytes_max} bytes");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text)
+    };
+    let declared = headers.get(header::CONTENT_LENGTH).and_then(|length| number(length.to_str().ok()?));
+    if declared.is_some_and(|bytes| bytes > bytes_max as u64) {
+        return Err(too_large());
     }
-}
-
-/// Refuses compressed text. Values may be compressed: they come back as they were put.
-pub(super) fn check_plain(headers: &HeaderMap) -> Result<()> {
-    let encodings = headers.get_all(header::CONTENT_ENCODING);
-    match encodings.iter().find(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        Some(_) => {
-            let text = "Content-Encoding is not supported: send the body uncompressed";
-            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text))
-        }
-        None => Ok(()),
-    }
-}
-
-/// The whole body.
-pub(super) async fn whole(body: Body, bytes_max: usize) -> Result<Bytes> {
     let collected = tokio::time::timeout(BODY_TIME_MAX, Limited::new(body, bytes_max).collect()).await;
     match collected {
         Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            let text = format!("the body exceeds the limit of {bytes_max} bytes");
-            Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text))
-        }
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
         Ok(Err(error)) => Err(Problem::invalid(format!("the body ended early: {error}"))),
         Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", "timed out reading the body")),
     }
@@ -59,8 +45,7 @@ pub(super) async fn json<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -
         let text = "the body must be JSON, sent with Content-Type: application/json";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "media_type", text));
     }
-    check_plain(headers)?;
-    let bytes = whole(body, JSON_BYTES_MAX).await?;
+    let bytes = whole(headers, body, JSON_BYTES_MAX).await?;
     let parsed = from_saved(&bytes).map_err(|error| Problem::invalid(format!("invalid body: {error}")))?;
     Ok((parsed, bytes))
 }

@@ -8,11 +8,12 @@ use axum::Router;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
-use axum::middleware::from_fn;
-use axum::routing::{MethodRouter, get, post, put};
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::{MethodRouter, delete, get, post, put};
 use bytes::Bytes;
 use nokv_client::Client;
 
+use super::inputs::{Content, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, Inputs, check};
 use super::problem::{Problem, Result};
 use super::text::percent_decode;
 use super::{HttpOptions, accounts, buckets, bulk, changes, many_keys, one_key, status, txn};
@@ -23,30 +24,67 @@ use crate::{Gateway, grpc};
 
 type Route = fn() -> MethodRouter<Arc<Api>>;
 
-/// All paths. `openapi.json` describes them.
-pub(super) const ROUTES: &[(&str, Route)] = &[
-    ("/kv", || get(many_keys::list)),
-    ("/kv/{*key}", || get(one_key::get).put(one_key::put).delete(one_key::delete)),
-    ("/get", || post(many_keys::get)),
-    ("/txn", || post(txn::commit)),
-    ("/timestamp", || post(txn::timestamp)),
-    ("/load", || post(bulk::load)),
-    ("/export", || get(bulk::export)),
-    ("/accounts/{account}", || put(accounts::put).delete(accounts::delete)),
-    ("/accounts/{account}/buckets", || get(buckets::list)),
-    ("/accounts/{account}/buckets/{bucket}", || get(buckets::get).put(buckets::put).delete(buckets::delete)),
-    ("/accounts/{account}/buckets/{bucket}/kv", || get(many_keys::list)),
-    ("/accounts/{account}/buckets/{bucket}/kv/{*key}", || get(one_key::get).put(one_key::put).delete(one_key::delete)),
-    ("/accounts/{account}/buckets/{bucket}/get", || post(many_keys::get)),
-    ("/accounts/{account}/buckets/{bucket}/txn", || post(txn::commit)),
-    ("/accounts/{account}/buckets/{bucket}/load", || post(bulk::load)),
-    ("/accounts/{account}/buckets/{bucket}/export", || get(bulk::export)),
-    ("/accounts/{account}/buckets/{bucket}/changes", || get(changes::subscribe)),
-    ("/healthz", || get(status::health)),
-    ("/livez", || get(status::live)),
-    ("/readyz", || get(status::ready)),
-    ("/metrics", || get(status::metrics)),
-    ("/openapi.json", || get(status::openapi)),
+const CONDITIONS: &[&str] = &[IF_MATCH, IF_NONE_MATCH];
+const WRITE_HEADERS: &[&str] = &[IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY];
+
+const GET_KEY: Inputs = Inputs::read(&["at"]).headers(CONDITIONS);
+const PUT_KEY: Inputs = Inputs::write(&[]).headers(WRITE_HEADERS).content(Content::Stored);
+const PUT_ENTRY: Inputs = Inputs { parameters: &["ttl"], ..PUT_KEY };
+const DELETE_KEY: Inputs = Inputs::write(&[]).headers(WRITE_HEADERS);
+/// For plain keys, the handlers of lists and loads reject the parameters of indexes and `ttl`, with the reason.
+const LIST: Inputs = Inputs::read(&[
+    "prefix",
+    "start",
+    "end",
+    "after",
+    "limit",
+    "reverse",
+    "keys_only",
+    "at",
+    "index",
+    "equals",
+    "from",
+    "to",
+]);
+const LOAD: Inputs = Inputs::write(&bulk::OPTIONS).content(Content::Parsed).lenient();
+const GET_KEYS: Inputs = Inputs::read(&[]).content(Content::Parsed).lenient();
+const TXN: Inputs = Inputs::write(&[]).headers(&[IDEMPOTENCY_KEY]).content(Content::Parsed).lenient();
+const EXPORT: Inputs = Inputs::read(&["prefix", "start", "end", "at"]);
+const CHANGES: Inputs = Inputs::read(&["prefix", "from", "positions"]);
+const SHOW: Inputs = Inputs::read(&[]).lenient();
+const ADMINISTER: Inputs = Inputs::write(&[]).lenient();
+
+/// All routes, each with one method. `openapi.json` describes them.
+pub(super) static ROUTES: &[(&str, Route, Inputs)] = &[
+    ("/kv", || get(many_keys::list), LIST),
+    ("/kv/{*key}", || get(one_key::get), GET_KEY),
+    ("/kv/{*key}", || put(one_key::put), PUT_KEY),
+    ("/kv/{*key}", || delete(one_key::delete), DELETE_KEY),
+    ("/get", || post(many_keys::get), GET_KEYS),
+    ("/txn", || post(txn::commit), TXN),
+    ("/timestamp", || post(txn::timestamp), SHOW),
+    ("/load", || post(bulk::load), LOAD),
+    ("/export", || get(bulk::export), EXPORT),
+    ("/accounts/{account}", || put(accounts::put), ADMINISTER),
+    ("/accounts/{account}", || delete(accounts::delete), ADMINISTER),
+    ("/accounts/{account}/buckets", || get(buckets::list), SHOW),
+    ("/accounts/{account}/buckets/{bucket}", || get(buckets::get), SHOW),
+    ("/accounts/{account}/buckets/{bucket}", || put(buckets::put), ADMINISTER.content(Content::Parsed)),
+    ("/accounts/{account}/buckets/{bucket}", || delete(buckets::delete), ADMINISTER),
+    ("/accounts/{account}/buckets/{bucket}/kv", || get(many_keys::list), LIST),
+    ("/accounts/{account}/buckets/{bucket}/kv/{*key}", || get(one_key::get), GET_KEY),
+    ("/accounts/{account}/buckets/{bucket}/kv/{*key}", || put(one_key::put), PUT_ENTRY),
+    ("/accounts/{account}/buckets/{bucket}/kv/{*key}", || delete(one_key::delete), DELETE_KEY),
+    ("/accounts/{account}/buckets/{bucket}/get", || post(many_keys::get), GET_KEYS),
+    ("/accounts/{account}/buckets/{bucket}/txn", || post(txn::commit), TXN),
+    ("/accounts/{account}/buckets/{bucket}/load", || post(bulk::load), LOAD),
+    ("/accounts/{account}/buckets/{bucket}/export", || get(bulk::export), EXPORT),
+    ("/accounts/{account}/buckets/{bucket}/changes", || get(changes::subscribe), CHANGES),
+    ("/healthz", || get(status::health), SHOW),
+    ("/livez", || get(status::live), SHOW),
+    ("/readyz", || get(status::ready), SHOW),
+    ("/metrics", || get(status::metrics), SHOW),
+    ("/openapi.json", || get(status::openapi), SHOW),
 ];
 
 /// What all requests share.
@@ -68,7 +106,9 @@ impl Api {
 }
 
 pub(super) fn router(api: Arc<Api>) -> Router {
-    let router = ROUTES.iter().fold(Router::new(), |router, (path, route)| router.route(path, route()));
+    let router = ROUTES.iter().fold(Router::new(), |router, (path, route, inputs)| {
+        router.route(path, route().route_layer(from_fn_with_state(inputs, check)))
+    });
     let no_path = async |uri: Uri, headers: HeaderMap| {
         let text = format!("path {} not found; /openapi.json lists all paths", uri.path());
         Problem::new(StatusCode::NOT_FOUND, "no_such_path", text).answer(&headers)
@@ -137,21 +177,33 @@ mod tests {
 
     /// What is served is described, and nothing else is.
     #[test]
-    fn the_description_has_every_path_and_method() {
-        let described: Value = serde_json::from_str(status::OPENAPI).unwrap();
-        let methods = |path: &Value| -> BTreeSet<String> {
-            path.as_object().unwrap().keys().filter(|key| *key != "parameters").map(|key| key.to_uppercase()).collect()
-        };
-        let described: BTreeMap<_, _> = described["paths"].as_object().unwrap().iter().collect();
-        let served: BTreeMap<_, _> = ROUTES.iter().map(|(path, route)| (path.replace("{*", "{"), route())).collect();
-        assert!(described.keys().copied().eq(served.keys()), "{:?} {:?}", described.keys(), served.keys());
-        for (path, route) in served {
-            // Its `Allow` header would say the same.
-            let shown = format!("{route:?}");
-            for method in ["get", "put", "post", "delete", "patch"] {
-                let is_served = !shown.contains(&format!("{method}: None"));
-                assert_eq!(methods(described[&path]).contains(&method.to_uppercase()), is_served, "{method} {path}");
+    fn the_description_has_every_route_with_its_inputs() {
+        let document: Value = serde_json::from_str(status::OPENAPI).unwrap();
+        let mut described = BTreeMap::new();
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for (method, operation) in methods.as_object().unwrap().iter().filter(|(key, _)| *key != "parameters") {
+                let names = operation["parameters"].as_array().into_iter().flatten().map(|parameter| {
+                    let shared = parameter["$ref"].as_str().and_then(|target| document.pointer(&target[1..]));
+                    shared.unwrap_or(parameter)["name"].as_str().unwrap()
+                });
+                let has_body = operation.get("requestBody").is_some();
+                described.insert((path.clone(), method.as_str()), (names.collect::<BTreeSet<_>>(), has_body));
             }
         }
+        for (path, route, inputs) in ROUTES {
+            let shown = format!("{:?}", route());
+            let mut methods = ["get", "put", "post", "delete", "patch"].to_vec();
+            methods.retain(|method| !shown.contains(&format!("{method}: None")));
+            let [method] = methods[..] else { panic!("{path} has the methods {methods:?} in one row") };
+            let mut names: BTreeSet<_> = inputs.parameters.iter().chain(inputs.headers).copied().collect();
+            match *path {
+                "/kv" => names.retain(|name| !["index", "equals", "from", "to"].contains(name)),
+                "/load" => names.retain(|name| *name != "ttl"),
+                _ => names.extend(path.ends_with("/changes").then_some("Last-Event-ID")),
+            }
+            let served = (names, inputs.content != Content::Unused);
+            assert_eq!(described.remove(&(path.replace("{*", "{"), method)), Some(served), "{method} {path}");
+        }
+        assert!(described.is_empty(), "{described:?}");
     }
 }

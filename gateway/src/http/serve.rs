@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::callers::{Callers, token_in};
 use super::changes::Stopping;
 use super::guard::check_host;
+use super::linger::lingering;
 use super::problem::Problem;
 use super::routes::Api;
 use super::throttle::{counted, share, too_many};
@@ -143,7 +144,7 @@ async fn connection(Accepted { stream, remote, mut stopped, .. }: Accepted, api:
         let (api, callers, from, in_progress) = (api.clone(), callers.clone(), from.clone(), requests.begin());
         async move {
             let in_progress = in_progress.ok_or(io::ErrorKind::ConnectionAborted)?;
-            let Ok(response) = answer(api, callers, from, request.map(Body::new)).await;
+            let Ok(response) = answer(api, callers, from, lingering(request)).await;
             Ok::<_, io::Error>(until_sent(response, in_progress))
         }
     });

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use nokv_client::jobs::without_keys;
-use nokv_client::{ErrorCode, Refusal, ShownKey, TransactionError};
+use nokv_client::{ErrorCode, InvalidInput, Refusal, ShownKey, TransactionError};
 use nokv_spaces::Damage;
 
 use crate::limits::budget::is_over_budget;
@@ -117,8 +117,16 @@ impl KvError {
             Some(ErrorCode::PermissionDenied) => {
                 format!("{self}; keys are granted by `nokv role grant` with --prefix KEY or --bucket ACCOUNT/BUCKET")
             }
+            _ if self.is_pair_too_large() => {
+                format!("{self}; a bucket adds up to 15 bytes to a key, and up to 266 bytes to a value")
+            }
             _ => self.to_string(),
         }
+    }
+
+    fn is_pair_too_large(&self) -> bool {
+        let Self::Client(nokv_client::Error::InvalidInput(input)) = self else { return false };
+        matches!(input, InvalidInput::KeyTooLong { .. } | InvalidInput::ValueTooLarge { .. })
     }
 
     /// The text for a job's record.

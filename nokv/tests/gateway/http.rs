@@ -1,10 +1,13 @@
 //! Each row of the manual's table: values of any bytes, versions, conditions, ranges as of one moment, transactions;
 //! and what is refused, with a reason.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
 use serde_json::{Value, json};
 
 use super::served::Served;
-use crate::harness::until;
+use crate::harness::{PATIENCE, until};
 
 #[test]
 fn a_value_is_bytes_and_its_version_guards_it() {
@@ -202,4 +205,70 @@ fn a_key_that_is_requested_repeatedly_counts_each_time_against_the_response_limi
         assert_eq!(served.json("/txn", &json!({"then": then})).status, 413, "{key}");
     }
     assert_eq!(served.ask("GET", "/kv/new", &[], "").status, 404);
+}
+
+#[test]
+fn next_leads_through_keys_that_are_not_text() {
+    let served = Served::start(1);
+    // The third key looks like the cursor of the last one.
+    let keys = ["a", "b%80", "~nokv~base64~_w", "%80", "%FF"];
+    for key in keys {
+        assert_eq!(served.ask("PUT", &format!("/kv/{key}"), &[], key).status, 204);
+    }
+    let (mut listed, mut after) = (Vec::new(), Some(String::new()));
+    while let Some(next) = after.filter(|_| listed.len() <= keys.len()) {
+        let page = served.ask("GET", &format!("/kv?limit=1&after={next}"), &[], "").json();
+        listed.push(page["items"][0]["value"].clone());
+        after = page["next"].as_str().map(str::to_owned);
+    }
+    assert_eq!(listed, keys);
+    let page = served.ask("GET", "/kv?limit=1&after=b%80&reverse", &[], "").json();
+    assert_eq!(page["items"][0]["key"], "a", "the key itself is a cursor too");
+}
+
+#[test]
+fn a_stored_page_is_sandboxed() {
+    let served = Served::start(1);
+    let path = "/accounts/shop/buckets/files/kv/page";
+    served.ask("PUT", "/accounts/shop/buckets/files", &[], "");
+    served.ask("PUT", path, &["Content-Type: text/html"], "<p>hello</p>");
+    for (headers, status) in [(&[][..], 200), (&["If-None-Match: *"], 304)] {
+        let answer = served.ask("GET", path, headers, "");
+        assert_eq!((answer.status, answer.header("content-security-policy")), (status, "sandbox"));
+    }
+}
+
+#[test]
+fn an_oversize_body_gets_413_whether_or_not_it_is_sent() {
+    let served = Served::start(1);
+    let body = vec![b'x'; 20_000_000];
+    for (expect, sent) in [("Expect: 100-continue\r\n", &[][..]), ("", &body)] {
+        let mut stream = TcpStream::connect(&served.gateways[0].address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let head = format!("PUT /kv/a HTTP/1.1\r\nHost: localhost\r\n{expect}Content-Length: {}\r\n\r\n", body.len());
+        stream.write_all(head.as_bytes()).unwrap();
+        stream.write_all(sent).unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 413", "{expect}");
+    }
+}
+
+#[test]
+fn a_bucket_takes_the_sizes_that_the_manual_states() {
+    let served = Served::start(1);
+    let bucket = "/accounts/shop/buckets/large";
+    served.ask("PUT", bucket, &["Content-Type: application/json"], r#"{"shard_by":"hash","shards":2}"#);
+    let media_type = format!("Content-Type: a/{}", "b".repeat(253));
+    for (more, is_served) in [(0, true), (1, false)] {
+        let value = vec![b'v'; (4 << 20) - 266 + more];
+        let put = json!({"put": {"key": "k".repeat((64 << 10) - 15 + more), "value": "1"}});
+        for answer in [
+            served.ask("PUT", &format!("{bucket}/kv/a?ttl=60"), &[&media_type], value),
+            served.json(&format!("{bucket}/txn"), &json!({"then": [put]})),
+        ] {
+            let is_explained = answer.status == 413 && answer.text().contains("a bucket adds up to");
+            assert!(if is_served { answer.status < 300 } else { is_explained }, "{} {}", answer.status, answer.text());
+        }
+    }
 }

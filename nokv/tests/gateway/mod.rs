@@ -14,6 +14,7 @@ mod grpc_buckets;
 mod http;
 mod index_model;
 mod indexes;
+mod inputs;
 mod isolation;
 mod killed;
 mod limits;

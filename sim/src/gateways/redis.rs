@@ -99,7 +99,13 @@ impl Gateways {
     /// Runs one command; true if it was served.
     async fn run(&self, connection: &mut Connection, command: Command) -> bool {
         let (call, commands) = (self.call(), vec![command]);
-        let outcome = self.send(connection, call, &commands).await;
+        let mut outcome = self.send(connection, call, &commands).await;
+        // A blocking command also times out while the cluster is unavailable, so nil does not prove an empty list.
+        let is_blocking = commands.iter().any(|command| command.first().is_some_and(|name| name == "BRPOP"));
+        let is_nil = matches!(&outcome, Outcome::Done(replies) if replies[..] == [Reply::Nil]);
+        if is_blocking && is_nil && !self.scenario.is_still() {
+            outcome = Outcome::Refused;
+        }
         let is_done = matches!(outcome, Outcome::Done(_));
         self.record_commands(connection.database, call, commands, outcome);
         is_done

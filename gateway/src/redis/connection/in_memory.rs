@@ -150,6 +150,25 @@ mod tests {
         assert_ne!(lines.next_line().await.unwrap().unwrap(), skipped);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_blocking_command_waits_out_an_unavailable_cluster() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for databases in [Databases::default(), Databases::of([Database::new(SpaceId(1))])] {
+            let client = Client::connect_to_cluster([silent.local_addr().unwrap().to_string()], Options::default());
+            let mut shared = Shared::new(Gateway::new(client, slog::Logger::root(slog::Discard, slog::o!())));
+            shared.databases = databases;
+            let (near, far) = tokio::io::duplex(4 << 10);
+            tokio::spawn(InMemoryRedis(Arc::new(shared)).serve(far));
+            let mut lines = BufReader::new(near).lines();
+            for seconds in [1, 60] {
+                let began = tokio::time::Instant::now();
+                lines.get_mut().write_all(format!("BRPOP queue {seconds}\r\n").as_bytes()).await.unwrap();
+                assert_eq!(lines.next_line().await.unwrap().unwrap(), "*-1");
+                assert!(began.elapsed().as_secs() >= seconds);
+            }
+        }
+    }
+
     /// The first command fails when it opens its database, or when it runs if that is open.
     async fn check_pipeline(databases: Databases) {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

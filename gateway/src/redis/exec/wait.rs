@@ -1,5 +1,7 @@
 //! Waiting for an element: the connection runs the command again whenever there may be one. An element is taken only
 //! while the other side is there to get it, so it is watched meanwhile.
+//!
+//! An unavailable cluster is waited out like an empty key, because workers such as Celery's exit after an error.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -45,21 +47,26 @@ impl Connection {
         let time_max = waits_for(call.command.name, &call.args).unwrap_or_default();
         let until = time_max.and_then(|time| Instant::now().checked_add(time));
         let first = self.run_single(&mut call, Group::Pipeline).await;
-        if !matches!(first, Reply::Nil | Reply::NilArray) {
+        if !is_nothing(&first) {
             return Ok(Some(first));
         }
+        // Whether the login is checked and `call` has its database, in the history of `self.shared`.
+        let mut is_bound = !is_unserved(&first);
+        if !is_bound && until.is_some_and(|until| until <= Instant::now()) {
+            return Ok(Some(Reply::NilArray));
+        }
         let mut waiter = self.shared.enqueue(&call);
-        let (mut pause, mut nothing, mut looked) = (PAUSE, Reply::NilArray, Instant::now());
+        let (mut pause, mut looked) = (PAUSE, Instant::now());
         loop {
             if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {
-                if self.shared.pin.has_ended() {
-                    match self.run_single(&mut call, Group::Pipeline).await {
-                        Reply::Nil | Reply::NilArray => {}
-                        reply => return Ok(Some(reply)),
+                let reply = if !is_bound || self.shared.pin.has_ended() {
+                    let reply = self.run_single(&mut call, Group::Pipeline).await;
+                    is_bound = !is_unserved(&reply);
+                    if is_bound {
+                        waiter = self.shared.enqueue(&call);
                     }
-                    waiter = self.shared.enqueue(&call);
-                }
-                let outcome = if call.database == self.shared.databases.absent() {
+                    reply
+                } else if call.database == self.shared.databases.absent() {
                     match self.shared.databases.find(self.shared.gateway.client(), call.selected).await {
                         // One at a time, so that they keep their order.
                         Ok(database) if database != call.database && waiter.is_first() => {
@@ -67,24 +74,20 @@ impl Connection {
                             (waiter, looked) = (self.shared.enqueue(&call), Instant::now());
                             continue;
                         }
-                        Ok(_) => Err(Reply::NilArray),
-                        Err(error) => match self.shared.failed(&error) {
-                            passing if passing.ends_pipeline() => Err(passing),
-                            refused => Ok(refused),
-                        },
+                        Ok(_) => Reply::NilArray,
+                        Err(error) => self.shared.failed(&error),
                     }
                 } else {
                     self.shared.look(&call).await
                 };
-                nothing = match outcome {
-                    Ok(reply) => return Ok(Some(reply)),
-                    Err(nothing) => nothing,
-                };
+                if !is_nothing(&reply) {
+                    return Ok(Some(reply));
+                }
                 looked = Instant::now();
             }
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             if left.is_some_and(|left| left.is_zero()) {
-                return Ok(Some(nothing));
+                return Ok(Some(Reply::NilArray));
             }
             tokio::select! {
                 biased;
@@ -99,6 +102,16 @@ impl Connection {
             }
         }
     }
+}
+
+/// True if the command has taken no element, and may find one later.
+fn is_nothing(reply: &Reply) -> bool {
+    matches!(reply, Reply::Nil | Reply::NilArray) || is_unserved(reply)
+}
+
+/// True if the cluster has not served the command, which had no effect.
+fn is_unserved(reply: &Reply) -> bool {
+    matches!(reply, Reply::HistoryEnded) || matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN "))
 }
 
 impl Call {
@@ -125,29 +138,20 @@ impl Shared {
     }
 
     /// Runs a command that waits, if there is anything at its keys: a look costs less than what may write.
-    ///
-    /// # Errors
-    /// There is nothing yet; the reply is for who has waited long enough.
-    async fn look(self: &Arc<Self>, call: &Call) -> Result<Reply, Reply> {
+    async fn look(self: &Arc<Self>, call: &Call) -> Reply {
         let look = if call.is_move() { "llen" } else { "exists" };
-        let Some(command) = by_name(look) else { return Err(Reply::NilArray) };
+        let Some(command) = by_name(look) else { return Reply::NilArray };
         let keys = call.sources().into_iter().map(|key| key.name);
         let args = std::iter::once(Bytes::from_static(look.as_bytes())).chain(keys).collect();
         let (reply, is_there) = match self.run_one_call(Call { command, args, ..*call }).await {
-            Reply::Integer(0) => return Err(Reply::NilArray),
+            Reply::Integer(0) => return Reply::NilArray,
             Reply::Integer(_) => (self.run_one_call(call.clone()).await, true),
             refused => (refused, false),
         };
         match &reply {
-            Reply::Nil | Reply::NilArray => Err(Reply::NilArray),
             // What holds something else may hold elements later; but an element that has nowhere to go is an error.
-            Reply::Error(text) if text.starts_with("WRONGTYPE") && !(is_there && call.is_move()) => {
-                Err(Reply::NilArray)
-            }
-            // It is looked for again, but who has waited in vain hears of it.
-            Reply::Error(text) if text.starts_with("TRYAGAIN") => Err(reply),
-            Reply::HistoryEnded => Err(reply),
-            _ => Ok(reply),
+            Reply::Error(text) if text.starts_with("WRONGTYPE") && !(is_there && call.is_move()) => Reply::NilArray,
+            _ => reply,
         }
     }
 

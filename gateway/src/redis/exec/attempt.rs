@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use nokv_client::{InvalidInput, Pair, Result, ScanRange, Snapshot, Timestamp, Write};
+use nokv_spaces::Value;
 use tokio::time::Instant;
 
 use super::call::Call;
@@ -139,6 +140,7 @@ impl<'s> Attempt<'s> {
         let client = self.shared.gateway.client();
         if let (Source::Newest, 1) = (&self.source, keys.len()) {
             let found = client.get(first.entry()).await?;
+            self.confirm_expiry(found.iter()).await?;
             self.view.learn(first.clone(), found.as_ref());
             return Ok(());
         }
@@ -156,6 +158,9 @@ impl<'s> Attempt<'s> {
                 None => Default::default(),
             },
         };
+        if matches!(self.source, Source::Newest) {
+            self.confirm_expiry(found.values()).await?;
+        }
         for key in keys {
             let entry = found.get(&key.entry());
             self.view.learn(key, entry);
@@ -166,6 +171,7 @@ impl<'s> Attempt<'s> {
     /// Reads entries of different commands, which need not be of one moment. Returns those that are being written.
     pub(crate) async fn read_newest(&mut self, keys: BTreeSet<Key>) -> Result<BTreeSet<Key>> {
         let (found, locked) = self.shared.gateway.client().newest_of(keys.iter().map(Key::entry)).await?;
+        self.confirm_expiry(found.values()).await?;
         let mut left = BTreeSet::new();
         for key in keys {
             let entry = key.entry();
@@ -176,6 +182,15 @@ impl<'s> Attempt<'s> {
             }
         }
         Ok(left)
+    }
+
+    /// Keeps entries that were read without a timestamp from expiring early, and then coming back.
+    async fn confirm_expiry(&mut self, found: impl Iterator<Item = &Bytes>) -> Result<()> {
+        let ends_ms: Vec<u64> = found.filter_map(|bytes| Value::decode(bytes).ok()?.ends_at_ms).collect();
+        let client = self.shared.gateway.client();
+        let now = self.shared.clock.confirm(self.view.now(), ends_ms, || client.timestamp()).await?;
+        self.view.correct_now(now);
+        Ok(())
     }
 
     /// Runs commands in order, each on what those before it have left.

@@ -1,5 +1,8 @@
 //! The cluster's time as a gateway knows it: the last timestamp that it has drawn, and the time since then.
 //! The clock of its machine plays no part, so entries end at the same moment for all gateways.
+//!
+//! For a while after placement's leader has changed, timestamps advance more slowly than real time, and the estimate
+//! overtakes them. An entry therefore counts as expired only by a timestamp that was allocated.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,10 +26,14 @@ pub(crate) struct Clock {
 impl Clock {
     /// Notes a timestamp that was just drawn.
     pub(crate) fn note(&self, drawn: Timestamp) {
-        *self.drawn.lock() = Some((drawn, Instant::now()));
+        let mut last = self.drawn.lock();
+        // Requests do not finish in the order of their timestamps.
+        if last.is_none_or(|(last, _)| last <= drawn) {
+            *last = Some((drawn, Instant::now()));
+        }
     }
 
-    /// The timestamp that was noted last.
+    /// The latest timestamp that was noted.
     pub(crate) fn last(&self) -> Option<Timestamp> {
         self.drawn.lock().map(|(drawn, _)| drawn)
     }
@@ -44,6 +51,22 @@ impl Clock {
         let drawn = client.timestamp().await?;
         self.note(drawn);
         Ok(drawn)
+    }
+
+    /// The time by which to judge entries that expire at `ends_ms`: the `estimate` of [`Self::now`], or a new timestamp
+    /// from `draw` if an entry has expired only by the estimate.
+    pub(crate) async fn confirm<F: Future<Output = Result<Timestamp>>>(
+        &self,
+        estimate: Timestamp,
+        ends_ms: impl IntoIterator<Item = u64>,
+        draw: impl FnOnce() -> F,
+    ) -> Result<Timestamp> {
+        let latest_ms = ends_ms.into_iter().filter(|end_ms| *end_ms <= estimate.physical_ms()).max();
+        if latest_ms.is_none_or(|end_ms| self.last().is_some_and(|last| end_ms <= last.physical_ms())) {
+            return Ok(estimate);
+        }
+        // In a box, so that other reads pay nothing for it.
+        Box::pin(draw()).await.inspect(|drawn| self.note(*drawn))
     }
 
     /// The present in microseconds, different for each call on any gateway: the counter of a new timestamp serves as
@@ -69,4 +92,27 @@ fn advance(last: &AtomicU64, now: u64) -> u64 {
     let next = |last: u64| now.max(last + 1);
     let (Ok(before) | Err(before)) = last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)));
     next(before)
+}
+
+#[cfg(test)]
+mod tests {
+    use nokv_client::Options;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_expires_only_by_an_allocated_timestamp() {
+        let (clock, client) = (Clock::default(), Client::connect_to_cluster([], Options::default()));
+        let at = |ms| Timestamp::ZERO.later(ms);
+        clock.note(at(1_000));
+        clock.note(at(900));
+        tokio::time::advance(Duration::from_millis(500)).await;
+        let estimate = clock.now(&client).await.unwrap();
+        assert_eq!(estimate, at(1_500));
+        // The cluster's time has advanced by only 100 ms.
+        let draw = || std::future::ready(Ok(at(1_100)));
+        assert_eq!(clock.confirm(estimate, [1_000, 1_501], draw).await.unwrap(), estimate);
+        assert_eq!(clock.confirm(estimate, [1_000, 1_200], draw).await.unwrap(), at(1_100));
+        assert_eq!(clock.last(), Some(at(1_100)));
+    }
 }

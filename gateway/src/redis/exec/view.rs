@@ -128,6 +128,11 @@ impl View {
         self.generation = Some(now.0);
     }
 
+    /// Replaces the estimate of the present. Unlike [`Self::set_now`], it gives no generation.
+    pub(crate) fn correct_now(&mut self, now: Timestamp) {
+        self.now = now;
+    }
+
     /// Gives it another timestamp that nobody else has drawn.
     pub(crate) fn set_generation(&mut self, drawn: Timestamp) {
         self.generation = Some(drawn.0);

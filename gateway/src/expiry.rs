@@ -50,8 +50,6 @@ pub(crate) struct Expiry {
     interval: Duration,
     /// Held by the task that runs. Each listener starts one, and the others stand by.
     running: Mutex<()>,
-    /// Signalled when the numbers of keys that a pass records may have changed.
-    counted: watch::Sender<()>,
 }
 
 impl Default for Expiry {
@@ -62,12 +60,7 @@ impl Default for Expiry {
 
 impl Expiry {
     pub(crate) fn every(interval: Duration) -> Self {
-        Self { interval, running: Mutex::default(), counted: watch::Sender::default() }
-    }
-
-    /// Notifies of each pass over the Redis databases, and of each look at a lease that another process holds.
-    pub(crate) fn counted(&self) -> watch::Receiver<()> {
-        self.counted.subscribe()
+        Self { interval, running: Mutex::default() }
     }
 }
 
@@ -157,7 +150,6 @@ impl Runner {
                     expiry.interval
                 }
             };
-            expiry.counted.send_replace(());
             if self.until_stopped(sleep(pause)).await.is_none() {
                 return;
             }
@@ -199,11 +191,8 @@ impl Runner {
     /// Runs the passes until the lease is lost, or permission is denied.
     async fn work(&self) -> Result<()> {
         let (client, log, expiry) = (self.gateway.client(), self.gateway.log(), self.gateway.expiry());
-        let databases = self.repeat("redis", expiry.interval, move || async move {
-            let removed = redis::sweep_databases(client).await;
-            expiry.counted.send_replace(());
-            Ok(removed?)
-        });
+        let databases =
+            self.repeat("redis", expiry.interval, move || async move { Ok(redis::sweep_databases(client).await?) });
         let bucket_interval = expiry.interval.saturating_mul(BUCKET_INTERVALS);
         let buckets = self.repeat("buckets", bucket_interval, || kv::sweep::sweep_buckets(client, log));
         let resume = move || async move { kv::sweep::resume_indexes(client, log).await.map(|()| 0) };

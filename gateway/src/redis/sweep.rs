@@ -10,8 +10,9 @@ use nokv_client::{Client, Error, Mutation, Result, Transaction};
 use nokv_spaces::{AccountId, Counts, Database, Space, Sweeper};
 use parking_lot::Mutex;
 use slog::debug;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 use super::connection::serve::Shared;
 use super::exec::database::Databases;
@@ -24,8 +25,9 @@ const BATCHES_MAX: usize = 8;
 const ORPHANS_AT_ONCE: usize = 512;
 /// Least time for which orphaned elements are kept. A read without a snapshot that takes longer starts over with one.
 pub(crate) const ORPHAN_GRACE: Duration = Duration::from_secs(10);
-/// Longest time between two reads of the numbers that `INFO` shows.
-const COUNTS_AGE_MAX: Duration = Duration::from_secs(60);
+/// Time for which `INFO` shows the same numbers, and the same after a failure: a denial is a line in the audit log.
+const COUNTS_KEPT: Duration = Duration::from_secs(1);
+const COUNTS_RETRY: Duration = Duration::from_secs(60);
 
 /// Sweeps the databases of all accounts once, and returns the number of rows deleted. It may be cancelled at any time.
 pub(crate) async fn sweep_databases(client: &Client) -> Result<u64> {
@@ -112,14 +114,22 @@ fn transactions(keys: &[Bytes]) -> Vec<(AccountId, &[Bytes])> {
 }
 
 impl Shared {
-    /// Keeps the numbers that `INFO` shows current, whichever process sweeps. It never returns.
-    pub(super) async fn follow_counts(self: &Arc<Self>, mut counted: watch::Receiver<()>) {
-        loop {
-            let _ = timeout(COUNTS_AGE_MAX, counted.changed()).await;
-            if let Err(error) = self.current().read_counts().await {
-                debug!(self.gateway.log(), "failed to refresh the key counts of INFO"; "error" => %error);
-            }
+    /// Starts to read the numbers that `INFO` shows, unless they are recent. The caller need not wait for the task.
+    pub(super) fn refresh_counts(self: &Arc<Self>) -> Option<JoinHandle<()>> {
+        let mut due = self.counts_due.lock();
+        if Instant::now() < *due {
+            return None;
         }
+        *due = Instant::now() + COUNTS_RETRY;
+        let shared = self.clone();
+        Some(tokio::spawn(async move {
+            match shared.read_counts().await {
+                Ok(()) => *shared.counts_due.lock() = Instant::now() + COUNTS_KEPT,
+                Err(error) => {
+                    debug!(shared.gateway.log(), "failed to refresh the key counts of INFO"; "error" => %error)
+                }
+            }
+        }))
     }
 
     async fn read_counts(&self) -> Result<()> {

@@ -110,6 +110,27 @@ fn a_full_disk_refuses_only_the_commands_that_add_data() {
 }
 
 #[test]
+fn info_counts_the_keys_of_an_account() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::with(&node, &["--expiry-interval", "1s"]);
+    let mut shop = gateway.connect();
+    shop.expect(&[("AUTH shop anything", "+OK"), ("MSET a 1 b 2", "+OK")]);
+    harness::until("the keys are counted", || shop.ask("INFO keyspace").contains("db0:keys=2,"));
+    assert!(!gateway.connect().ask("INFO keyspace").contains("db0"));
+}
+
+#[test]
+fn a_script_cannot_forge_a_log_record() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    gateway.connect().expect(&[(r#"EVAL "redis.log(3, 'one' .. string.char(10, 27) .. 'two')" 0"#, "$-1")]);
+    let log = gateway.stop();
+    assert!(log.contains(r"one\n\u{1b}two"), "{log}");
+}
+
+#[test]
 fn without_permissions_an_account_is_a_name_that_has_its_own_databases() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--status-addr", "off"]);

@@ -147,6 +147,26 @@ fn a_nodes_own_gateway_knows_its_callers_as_soon_as_permissions_are_on() {
 }
 
 #[test]
+fn the_grantee_of_a_bucket_does_not_see_the_connections_of_its_account() {
+    let flags = ["--http", "127.0.0.1:0", "--redis", "127.0.0.1:0"];
+    let (cluster, _) = cluster_with_users(&flags);
+    let node = cluster.node.as_ref().unwrap();
+    let (web, redis) = (node.serves("http"), node.serves("redis"));
+    let [ann, bob] = ["ann", "bob"].map(|user| Tls::load(cluster.certificates.of_user(user)).unwrap());
+    let create = "PUT /accounts/shop/buckets/public HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    assert_eq!(status(&talk(Some(&ann), &web, create)), 201);
+    cluster.does("ann", "role grant app read --bucket shop/public");
+    let tokens = ["ann", "bob"].map(|user| cluster.does("ann", &format!("token create {user}")));
+    cluster.follow();
+    let list = |token: &str| {
+        talk(Some(&bob), &redis, &format!("AUTH shop {}\r\nCLIENT LIST\r\n{REDIS_ENDS}", token.trim_end()))
+    };
+    let [allowed, denied] = tokens.map(|token| list(&token));
+    assert!(allowed.contains(" user=shop "), "{allowed}");
+    assert!(!denied.contains(" user=shop ") && denied.contains("-NOPERM"), "{denied}");
+}
+
+#[test]
 fn a_token_counts_where_permissions_do_not() {
     let cluster = Cluster::start();
     cluster.certificates.cert(&["create-gateway", "127.0.0.1"]);

@@ -154,14 +154,16 @@ pub(crate) fn info(context: &mut Context<'_>, args: &[Bytes]) -> Reply {
         ("Cluster", "cluster_enabled:0\r\n".to_owned()),
         ("Keyspace", keyspace(context)),
     ];
-    let asked: Vec<_> = args.iter().skip(1).map(|name| name.to_ascii_lowercase()).collect();
-    let is_all = |name: &Vec<u8>| [&b"all"[..], b"default", b"everything"].contains(&&name[..]);
-    let is_wanted = |name: &str| {
-        asked.is_empty() || asked.iter().any(|asked| is_all(asked) || *asked == name.to_ascii_lowercase().into_bytes())
-    };
-    let wanted = sections.iter().filter(|(name, _)| is_wanted(name));
+    let wanted = sections.iter().filter(|(name, _)| wants_section(args, name));
     let text: Vec<_> = wanted.map(|(name, text)| format!("# {name}\r\n{text}")).collect();
     Reply::Verbatim(text.join("\r\n").into())
+}
+
+/// True if `INFO` with these arguments shows `section`.
+pub(crate) fn wants_section(args: &[Bytes], section: &str) -> bool {
+    let names = [section, "all", "default", "everything"];
+    let is_named = |asked: &Bytes| names.iter().any(|name| asked.eq_ignore_ascii_case(name.as_bytes()));
+    args.len() <= 1 || args.iter().skip(1).any(is_named)
 }
 
 /// A line for each database that had keys when it was last swept.

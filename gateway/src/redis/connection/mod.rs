@@ -30,10 +30,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nokv_spaces::AccountId;
 use nokv_transport::connections::Requests;
 use nokv_transport::tls::Peer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use self::bind::Group;
 use self::input::Input;
@@ -41,6 +43,7 @@ use self::output::Output;
 use self::resend::{Pipeline, ReadOnly};
 use self::serve::Shared;
 use self::session::{Context, Session};
+use super::commands::server_commands::wants_section;
 use super::commands::table::{Action, Command, find};
 use super::exec::call::Call;
 use super::exec::lanes::{CALL_BYTES_MAX, CALLS_MAX};
@@ -53,6 +56,8 @@ use crate::limits::budget::{Budget, NO_INPUT_MEMORY};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// How long `INFO` and `ROLE` wait for the cluster to tell its role.
 const ROLE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// How long `INFO` then waits for the numbers of keys.
+const COUNTS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Requests that are received while the client does not read its replies.
 const PIPELINE_BYTES_MAX: usize = 128 << 20;
 /// Size of a buffer above which it is released after use.
@@ -235,11 +240,6 @@ impl Connection {
         }
         match command.action {
             Action::Session(run) => {
-                if matches!(command.name, "info" | "role") {
-                    // The answer tells whether the cluster is a standby. Without one, the last known role is shown.
-                    let _ =
-                        Box::pin(tokio::time::timeout(ROLE_WAIT_MAX, self.shared.gateway.client().timestamp())).await;
-                }
                 self.follow_history();
                 let reply = run(&mut Context { session: &mut self.session, shared: &self.shared }, &request);
                 self.call_bytes += memory_of(&request) + reply.memory();
@@ -294,7 +294,35 @@ impl Connection {
         // Only now: a value larger than a second's share would never get in, and each attempt would cost the next one.
         let bytes = request.iter().map(Bytes::len).sum();
         self.share.iter().for_each(|share| share.use_up(bytes));
-        self.admit(command).await.map(|()| command)
+        self.admit(command).await?;
+        if matches!(command.name, "info" | "role" | "client|list") {
+            Box::pin(self.prepare_description(command, request)).await?;
+        }
+        Ok(command)
+    }
+
+    /// Asks the cluster for what a command needs to describe the gateway, since the command itself cannot wait.
+    async fn prepare_description(&mut self, command: &Command, request: &Request) -> Result<(), Reply> {
+        self.follow_history();
+        let (shared, client) = (&self.shared, self.shared.gateway.client());
+        if command.name == "client|list" {
+            // A grant on a bucket lets its user name the account, but not see the account's databases or connections.
+            if shared.databases.account() != AccountId::NONE {
+                shared.databases.find(client, self.session.database).await.map_err(|error| shared.failed(&error))?;
+            }
+            return Ok(());
+        }
+        // The answer tells whether the cluster is a standby. Without one, the last known role and numbers are shown.
+        let is_available = matches!(timeout(ROLE_WAIT_MAX, client.timestamp()).await, Ok(Ok(_)));
+        self.follow_history();
+        if command.name == "info"
+            && wants_section(request, "keyspace")
+            && let Some(refreshing) = self.shared.refresh_counts()
+            && is_available
+        {
+            let _ = timeout(COUNTS_WAIT_MAX, refreshing).await;
+        }
+        Ok(())
     }
 
     /// A command on the database that is selected, unless one of its keys is too long, or an earlier command of the

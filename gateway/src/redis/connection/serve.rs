@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     /// What each database had when it was last swept.
     pub(crate) counts: Mutex<BTreeMap<usize, Counts>>,
+    /// When `counts` may be read again.
+    pub(crate) counts_due: Mutex<Instant>,
     pub(crate) rounds: Lanes<Waiting>,
     pub(crate) snapshot_reads: SnapshotReads,
     /// Whose databases these are; `None`: nobody's.
@@ -83,6 +85,7 @@ impl Shared {
             pause: KnownPause::default(),
             waiters: Waiters::default(),
             counts: Mutex::default(),
+            counts_due: Mutex::new(Instant::now()),
             rounds: Lanes::default(),
             snapshot_reads: SnapshotReads::default(),
             login: None,
@@ -123,14 +126,9 @@ impl Shared {
 /// Serves the Redis protocol on `listener`, and deletes expired entries, until `stop` resolves and running commands
 /// have finished.
 pub async fn serve(gateway: Gateway, listener: TcpListener, stop: impl Future<Output = ()>) {
-    let counted = gateway.expiry().counted();
     // At once, because `INFO` has no numbers of keys before the first pass.
     let expiry = gateway.start_expiry_after(Duration::ZERO);
-    let shared = Arc::new(Shared::new(gateway));
-    tokio::select! {
-        () = accept(shared.clone(), listener, CONNECTIONS_MAX, stop) => {}
-        () = shared.follow_counts(counted) => {}
-    }
+    accept(Arc::new(Shared::new(gateway)), listener, CONNECTIONS_MAX, stop).await;
     expiry.stop().await;
 }
 

@@ -18,6 +18,8 @@ use crate::redis::protocol::reply::Reply;
 
 /// Instructions between two looks at the clock.
 const INSTRUCTIONS: u32 = 1_000;
+/// Characters of a message that `redis.log` writes.
+const LOGGED_CHARS_MAX: usize = 64 << 10;
 const PRELUDE: &str = include_str!("prelude.lua");
 /// As Redis has it in its messages.
 const NAME: &str = "@user_script";
@@ -284,7 +286,8 @@ fn write_log(lua: &Lua, args: &Variadic<Value>, log: &Logger) -> mlua::Result<(b
     let Some(level) = level.as_i64() else { return refused("ERR First argument must be a number (log level).") };
     check_size(texts)?;
     let texts: Vec<_> = texts.iter().filter_map(values::argument).collect();
-    let text = String::from_utf8_lossy(&texts.join(&b' ')).into_owned();
+    // Line breaks would forge log records, and control characters would reach the reader's terminal.
+    let text: String = String::from_utf8_lossy(&texts.join(&b' ')).escape_debug().take(LOGGED_CHARS_MAX).collect();
     match level {
         0 | 1 => debug!(log, "script log message"; "text" => text),
         2 => info!(log, "script log message"; "text" => text),

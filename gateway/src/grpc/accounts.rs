@@ -12,8 +12,7 @@ use super::backend::Backend;
 use super::status::status;
 use crate::kv::buckets::{BucketName, NO_BUCKET};
 use crate::kv::distribution::Distribution;
-use crate::kv::users::{NO_ACCOUNT, Protection};
-use crate::kv::{accounts, users};
+use crate::kv::users::{self, NO_ACCOUNT, Protection};
 
 type Answered<T> = Result<Response<T>, Status>;
 
@@ -25,8 +24,7 @@ pub(super) struct AccountsService(pub(super) Backend);
 impl Accounts for AccountsService {
     async fn create_account(&self, request: Request<CreateAccountRequest>) -> Answered<CreateAccountResponse> {
         let CreateAccountRequest { account: name } = request.into_inner();
-        let account = accounts::create(&self.0.client, &name).await.map_err(status)?;
-        let user = users::create(&self.0.client, &name, &account).await.map_err(status)?;
+        let (_, user) = users::create_account(&self.0.client, &name).await.map_err(status)?;
         let (protected, detail) = (user.protection == Protection::Full, user.detail().to_owned());
         Ok(Response::new(CreateAccountResponse { token: user.token.unwrap_or_default(), protected, detail }))
     }

@@ -10,8 +10,7 @@ use serde::Serialize;
 
 use super::problem::{Problem, Result};
 use super::routes::Api;
-use crate::kv::users::{NO_ACCOUNT, Protection};
-use crate::kv::{accounts, users};
+use crate::kv::users::{self, NO_ACCOUNT, Protection};
 
 /// An account that is there now.
 #[derive(Debug, Serialize)]
@@ -30,8 +29,7 @@ fn name(uri: &Uri) -> &str {
 
 pub(super) async fn put(State(api): State<Arc<Api>>, uri: Uri) -> Result<(StatusCode, Json<AccountBody>)> {
     let name = name(&uri);
-    let account = accounts::create(api.client(), name).await?;
-    let user = users::create(api.client(), name, &account).await?;
+    let (account, user) = users::create_account(api.client(), name).await?;
     let status = if account.is_new || user.token.is_some() { StatusCode::CREATED } else { StatusCode::OK };
     let (protected, detail) = (user.protection == Protection::Full, user.detail());
     Ok((status, Json(AccountBody { account: name.to_owned(), token: user.token, protected, detail })))

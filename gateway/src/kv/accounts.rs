@@ -76,18 +76,22 @@ pub(crate) async fn add(transaction: &mut Transaction, directory: Directory<'_>,
 pub(crate) async fn find_or_add(transaction: &mut Transaction, account: &str) -> Result<(AccountId, bool)> {
     match find(transaction, account).await? {
         Some(id) => Ok((id, false)),
-        None => Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true)),
+        None => {
+            check_unreserved(account)?;
+            Ok((AccountId(add(transaction, Directory::ACCOUNTS, account).await?.0), true))
+        }
     }
+}
+
+fn check_unreserved(account: &str) -> Result<()> {
+    let text = "the account name \"default\" is reserved: it means that no account is specified";
+    if account == "default" { Err(KvError::Invalid(text.to_owned())) } else { Ok(()) }
 }
 
 /// Gives an account of this name a part, if it has none.
 pub(crate) async fn create(client: &Client, account: &str) -> Result<Account> {
     check_name(account)?;
-    if account == "default" {
-        return Err(KvError::Invalid(
-            "the account name \"default\" is reserved: it means that no account is specified".into(),
-        ));
-    }
+    check_unreserved(account)?;
     let made = name_anew(client, |transaction, names| {
         let account = account.to_owned();
         Box::pin(async move {
@@ -122,7 +126,7 @@ pub(crate) async fn remove(client: &Client, account: &str) -> Result<bool> {
         let account = account.to_owned();
         Box::pin(async move {
             let id = find(transaction, &account).await?;
-            if has_buckets(transaction, earlier_buckets(&account)).await? {
+            if has_names(transaction, earlier_buckets(&account)).await? {
                 return Err(in_use(&account));
             }
             let Some(id) = id else { return Ok(None) };
@@ -169,14 +173,14 @@ async fn keep_if_used(client: &Client, account: &str, id: AccountId, dropped: Dr
 }
 
 async fn is_used(transaction: &Transaction, id: AccountId) -> Result<bool> {
-    Ok(has_buckets(transaction, Directory::of(id, Kind::Space)).await? || has_redis_keys(transaction, id).await?)
+    Ok(has_names(transaction, Directory::of(id, Kind::Space)).await? || has_redis_keys(transaction, id).await?)
 }
 
 fn in_use(account: &str) -> KvError {
     KvError::InUse(format!("account {account} still has buckets or keys in a Redis database: delete them first"))
 }
 
-async fn has_buckets(transaction: &Transaction, directory: Directory<'_>) -> Result<bool> {
+pub(crate) async fn has_names(transaction: &Transaction, directory: Directory<'_>) -> Result<bool> {
     let (start, end) = directory.names();
     Ok(!transaction.scan(ScanRange { start, end }, 1).await?.is_empty())
 }

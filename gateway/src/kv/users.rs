@@ -1,13 +1,16 @@
 //! Who may use an account: a user of the cluster with its name, whose role allows the account's part of the key space.
 //! Only an administrator makes one: the cluster sees to that.
+//!
+//! The role's grant holds the account's id. A role is never pointed at another id: it is removed with its account, or
+//! before the next account of that name gets a role. Each step follows from the table alone, so a repetition resumes.
 
-use nokv_access::{hash_of, token_of};
+use nokv_access::{ROOT, hash_of, token_of};
 use nokv_client::Client;
 use nokv_proto::accesspb::access_change::Change;
-use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, NewToken, Operation, Role, User};
-use nokv_spaces::{Directory, Space, parts_of};
+use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, NewToken, Operation, Right, Role, User};
+use nokv_spaces::{AccountId, Directory, Space, parts_of};
 
-use super::accounts::{Account, earlier_buckets, to_its_end};
+use super::accounts::{self, Account, earlier_buckets, to_its_end};
 use super::error::{KvError, Result};
 
 /// For whoever wants to remove one that is not there.
@@ -58,12 +61,29 @@ impl AccountUser {
     }
 }
 
-fn role_name(account: &str) -> String {
+pub(crate) fn role_name(account: &str) -> String {
     format!("account:{account}")
 }
 
+/// Creates an account and its user, as far as they are missing.
+pub(crate) async fn create_account(client: &Client, name: &str) -> Result<(Account, AccountUser)> {
+    check_allowed(client, name).await?;
+    let account = accounts::create(client, name).await?;
+    let user = create(client, name, &account).await?;
+    Ok((account, user))
+}
+
+/// Refuses a caller who may not change users, before the account's part is changed.
+async fn check_allowed(client: &Client, name: &str) -> Result<()> {
+    accounts::check_name(name)?;
+    if client.knows_users() {
+        client.access_table().await?;
+    }
+    Ok(())
+}
+
 /// Makes the account's user, as far as there is none.
-pub(crate) async fn create(client: &Client, name: &str, account: &Account) -> Result<AccountUser> {
+async fn create(client: &Client, name: &str, account: &Account) -> Result<AccountUser> {
     if !client.knows_users() {
         return Ok(AccountUser { token: None, has_token: false, protection: Protection::None });
     }
@@ -73,7 +93,7 @@ pub(crate) async fn create(client: &Client, name: &str, account: &Account) -> Re
     let digits: String = hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
     let new =
         NewToken { name: format!("{name}-{digits}"), user: name.to_owned(), hash: hash.to_vec().into(), ttl_ms: 0 };
-    let table = client.edit_access(|table| missing(table, &role, &new)).await?;
+    let table = client.edit_access(|table| missing(table, account.id, &role, &new)).await?;
     // Whoever gets the token uses it at once. It is shown only now, so a failure must not take it away.
     let _ = client.access_followed().await;
     Ok(AccountUser {
@@ -87,27 +107,29 @@ pub(crate) async fn create(client: &Client, name: &str, account: &Account) -> Re
 pub(crate) async fn remove_account(client: &Client, name: &str) -> Result<bool> {
     let (client, name) = (client.in_one_history(), name.to_owned());
     to_its_end(async move {
-        if client.knows_users() {
-            // A caller who may not remove the user is refused before the part is deleted.
-            client.access_table().await?;
-        }
-        let had_part = super::accounts::remove(&client, &name).await?;
+        check_allowed(&client, &name).await?;
+        let had_part = accounts::remove(&client, &name).await?;
         Ok(remove(&client, &name, had_part).await? || had_part)
     })
     .await
 }
 
-/// Removes it; false if there is none. A user with other roles keeps these.
+/// Removes the role and the user of a deleted account; false if there are none.
 async fn remove(client: &Client, name: &str, is_part_deleted: bool) -> Result<bool> {
     if !client.knows_users() {
         return Ok(false);
     }
     let was_there = std::sync::atomic::AtomicBool::new(false);
-    let role = role_name(name);
+    let successor = match async { accounts::find(&client.begin().await?, name).await }.await {
+        Err(KvError::Client(error)) if is_part_deleted => return Err(KvError::after_deletion(error)),
+        found => found?,
+    };
     let next = |table: &AccessTable| {
-        let change = superfluous(table, name, &role);
-        was_there.fetch_or(change.is_some(), std::sync::atomic::Ordering::Relaxed);
-        change
+        // A slow deletion can end after the name was given out again.
+        let role = role_of(table, name).filter(|role| successor.is_none_or(|id| !reaches(role, id)))?;
+        let change = superfluous(table, name, &role.name);
+        was_there.store(true, std::sync::atomic::Ordering::Relaxed);
+        Some(change)
     };
     let edited = client.edit_access(next).await;
     let was_there = was_there.into_inner();
@@ -138,10 +160,31 @@ fn role(name: &str, account: &Account) -> Role {
     Role { name: role_name(name), grants, ..Role::default() }
 }
 
-/// The next change towards an account with a user, a role and a token.
-fn missing(table: &AccessTable, role: &Role, new: &NewToken) -> Option<Change> {
-    if !table.roles.contains(role) {
-        return Some(Change::PutRole(role.clone()));
+fn role_of<'t>(table: &'t AccessTable, account: &str) -> Option<&'t Role> {
+    let name = role_name(account);
+    table.roles.iter().find(|role| role.name == name)
+}
+
+/// True if `role` has a grant in the part of this account.
+fn reaches(role: &Role, id: AccountId) -> bool {
+    role.grants.iter().any(|grant| AccountId::of_key(&grant.start) == id)
+}
+
+/// The next change towards an account with a user, a role and a token. Changes of administrators to the role stay.
+fn missing(table: &AccessTable, id: AccountId, role: &Role, new: &NewToken) -> Option<Change> {
+    match role_of(table, &new.user) {
+        None => return Some(Change::PutRole(role.clone())),
+        Some(known) if reaches(known, id) => {}
+        // The deletion of an earlier account of this name was interrupted.
+        Some(known) if known.grants.iter().any(is_whole_account) => {
+            return Some(superfluous(table, &new.user, &role.name));
+        }
+        Some(known) => {
+            let mut known = known.clone();
+            known.grants.retain(|grant| !role.grants.contains(grant));
+            known.grants.extend(role.grants.iter().cloned());
+            return Some(Change::PutRole(known));
+        }
     }
     let Some(user) = table.users.iter().find(|user| user.name == new.user) else {
         return Some(Change::PutUser(User { name: new.user.clone(), roles: vec![role.name.clone()], limits: None }));
@@ -157,22 +200,38 @@ fn missing(table: &AccessTable, role: &Role, new: &NewToken) -> Option<Change> {
     (is_ours && !has_token).then(|| Change::NewToken(new.clone()))
 }
 
-/// The next change towards an account that has neither.
-fn superfluous(table: &AccessTable, name: &str, role: &str) -> Option<Change> {
-    let user = table.users.iter().find(|user| user.name == name && user.roles.iter().any(|has| has == role));
-    if let Some(user) = user {
-        let mut user = user.clone();
-        user.roles.retain(|has| has != role);
-        return Some(if user.roles.is_empty() { Change::DropUser(name.to_owned()) } else { Change::PutUser(user) });
+fn is_whole_account(grant: &Grant) -> bool {
+    let (start, end) = AccountId::of_key(&grant.start).part().prefix_range(&[]);
+    grant.start == start && grant.end == end
+}
+
+/// The next change towards a table without the account's `role`, which the table still has.
+fn superfluous(table: &AccessTable, name: &str, role: &str) -> Change {
+    if table.users.iter().any(|user| user.name == name && ends_with_account(table, user, role)) {
+        return Change::DropUser(name.to_owned());
     }
-    table.roles.iter().any(|known| known.name == role).then(|| Change::DropRole(role.to_owned()))
+    let Some(holder) = table.users.iter().find(|user| user.roles.iter().any(|has| has == role)) else {
+        return Change::DropRole(role.to_owned());
+    };
+    let mut holder = holder.clone();
+    holder.roles.retain(|has| has != role);
+    Change::PutUser(holder)
+}
+
+/// True if the user of an account's name was created with the account, and is no administrator. Roles are listed in the
+/// order in which they were granted, so a user from before has another role first.
+fn ends_with_account(table: &AccessTable, user: &User, role: &str) -> bool {
+    let is_admin = |name: &String| {
+        name == ROOT || table.roles.iter().any(|known| known.name == *name && known.right() == Right::Admin)
+    };
+    user.roles.split_first().is_none_or(|(first, others)| first == role && !others.iter().any(is_admin))
 }
 
 #[cfg(test)]
 mod tests {
     use nokv_access::{Action, KeySpace, Rules};
     use nokv_proto::accesspb::Token;
-    use nokv_spaces::{AccountId, Database, Kind, SpaceId};
+    use nokv_spaces::{Database, Kind, SpaceId};
 
     use super::*;
 
@@ -185,7 +244,7 @@ mod tests {
     }
 
     /// The table after all changes, made as placement makes them.
-    fn apply_all(table: &mut AccessTable, next: impl Fn(&AccessTable) -> Option<Change>) {
+    fn apply_all(table: &mut AccessTable, mut next: impl FnMut(&AccessTable) -> Option<Change>) {
         for _ in 0..10 {
             match next(table) {
                 None => return,
@@ -200,7 +259,10 @@ mod tests {
                 Some(Change::NewToken(NewToken { name, user, hash, .. })) => {
                     table.tokens.push(Token { name, user, hash, ..Token::default() });
                 }
-                Some(Change::DropRole(name)) => table.roles.retain(|known| known.name != name),
+                Some(Change::DropRole(name)) => {
+                    assert!(table.users.iter().all(|user| !user.roles.contains(&name)), "placement refuses it");
+                    table.roles.retain(|known| known.name != name);
+                }
                 Some(Change::DropUser(name)) => {
                     table.users.retain(|known| known.name != name);
                     table.tokens.retain(|token| token.user != name);
@@ -211,13 +273,22 @@ mod tests {
         panic!("it does not end: {table:?}");
     }
 
+    fn put(table: &mut AccessTable, name: &str, id: u32) {
+        let new = NewToken { hash: vec![id as u8; 32].into(), ..new_token(name) };
+        apply_all(table, |table| missing(table, AccountId(id), &role(name, &account(id)), &new));
+    }
+
+    fn next_removal(table: &AccessTable, name: &str) -> Option<Change> {
+        role_of(table, name).map(|role| superfluous(table, name, &role.name))
+    }
+
     #[test]
     fn an_accounts_user_reaches_its_own_part_and_no_other() {
         let mut table = AccessTable::default();
         for (name, id) in [("shop", 7), ("bank", 8)] {
             let role = role(name, &Account { earlier: vec![], ..account(id) });
             let new = NewToken { hash: vec![id as u8; 32].into(), name: name.to_owned(), ..new_token(name) };
-            apply_all(&mut table, |table| missing(table, &role, &new));
+            apply_all(&mut table, |table| missing(table, AccountId(id), &role, &new));
         }
         let rules = Rules::compile(&table).unwrap();
         let shop = rules.user("shop").unwrap();
@@ -245,11 +316,10 @@ mod tests {
     fn a_user_from_before_gets_the_role_and_keeps_all_others() {
         let alice = User { name: "alice".to_owned(), roles: vec!["root".to_owned()], limits: None };
         let mut table = AccessTable { users: vec![alice.clone()], ..AccessTable::default() };
-        let role = role("alice", &account(7));
-        apply_all(&mut table, |table| missing(table, &role, &new_token("alice")));
+        put(&mut table, "alice", 7);
         assert_eq!(table.users[0].roles, ["root", "account:alice"]);
         assert_eq!(table.tokens, [], "a token would be an administrator's");
-        apply_all(&mut table, |table| superfluous(table, "alice", "account:alice"));
+        apply_all(&mut table, |table| next_removal(table, "alice"));
         assert_eq!((table.users, table.roles), (vec![alice], vec![]));
     }
 
@@ -257,11 +327,54 @@ mod tests {
     fn what_was_interrupted_is_completed_and_a_second_token_is_not_given() {
         let role = role("shop", &account(7));
         let mut table = AccessTable { roles: vec![role.clone()], ..AccessTable::default() };
-        apply_all(&mut table, |table| missing(table, &role, &new_token("shop")));
+        put(&mut table, "shop", 7);
         assert_eq!((table.users.len(), table.tokens.len()), (1, 1));
         let other = NewToken { hash: vec![8; 32].into(), ..new_token("shop") };
-        assert_eq!(missing(&table, &role, &other), None);
-        apply_all(&mut table, |table| superfluous(table, "shop", "account:shop"));
+        assert_eq!(missing(&table, AccountId(7), &role, &other), None);
+        apply_all(&mut table, |table| next_removal(table, "shop"));
         assert_eq!(table, AccessTable::default());
+    }
+
+    #[test]
+    fn a_new_account_inherits_nothing_wherever_the_deletion_stopped() {
+        for steps in 0..=3 {
+            let audited = Role { name: "audited".to_owned(), audits_data: true, ..Role::default() };
+            let mut table = AccessTable { roles: vec![audited], ..AccessTable::default() };
+            put(&mut table, "shop", 7);
+            table.users[0].roles.push("audited".to_owned());
+            table.users.push(User { name: "ci".to_owned(), roles: vec![role_name("shop")], limits: None });
+            let mut left = 0..steps;
+            apply_all(&mut table, |table| left.next().and_then(|_| next_removal(table, "shop")));
+            assert_eq!(role_of(&table, "shop").is_none(), steps == 3);
+
+            put(&mut table, "shop", 8);
+            let users: Vec<_> = table.users.iter().map(|user| format!("{} {:?}", user.name, user.roles)).collect();
+            assert_eq!(users, ["ci []", r#"shop ["account:shop"]"#], "{steps}");
+            assert_eq!(Vec::from_iter(table.tokens.iter().map(|token| token.hash[0])), [8], "{steps}");
+            assert_eq!(role_of(&table, "shop"), Some(&role("shop", &account(8))));
+        }
+    }
+
+    #[test]
+    fn the_user_ends_with_the_account_unless_it_is_an_administrator() {
+        for (roles, is_kept) in [(vec![], false), (vec![role_name("shop"), ROOT.to_owned()], true)] {
+            let mut table = AccessTable::default();
+            put(&mut table, "shop", 7);
+            table.users[0].roles = roles;
+            apply_all(&mut table, |table| next_removal(table, "shop"));
+            assert_eq!([table.users.len(), table.tokens.len()], [usize::from(is_kept); 2]);
+        }
+    }
+
+    #[test]
+    fn a_repeated_creation_keeps_what_was_granted_to_the_role() {
+        let prepared = Role { name: role_name("shop"), audits_data: true, ..Role::default() };
+        let mut table = AccessTable { roles: vec![prepared], ..AccessTable::default() };
+        put(&mut table, "shop", 7);
+        assert!(table.roles[0].audits_data && reaches(&table.roles[0], AccountId(7)));
+        table.roles[0].grants.push(Grant { operation: Operation::Read.into(), ..Grant::default() });
+        let before = table.clone();
+        put(&mut table, "shop", 7);
+        assert_eq!(table, before);
     }
 }

@@ -224,3 +224,37 @@ fn a_token_selects_the_databases_of_its_account() {
     cluster.follow();
     assert_eq!(redis(&gateway, &[&as_shop]), [wrong]);
 }
+
+#[test]
+fn the_tokens_of_a_deleted_account_do_not_reach_the_next_one_of_its_name() {
+    let (cluster, gateway) = guarded();
+    let old = account(&gateway, "shop");
+    for command in ["role create app", "user grant shop app", "user create ci --role account:shop"] {
+        cluster.does("ann", command);
+    }
+    let ci = format!("Authorization: Bearer {}", cluster.does("ann", "token create ci").trim());
+    assert_eq!(gateway.ask("DELETE", "/accounts/shop", &[], "").status, 204);
+    let new = account(&gateway, "shop");
+    cluster.follow();
+    let list = |token: &str| gateway.ask("GET", "/accounts/shop/buckets", &[token], "").status;
+    assert_eq!([list(&new), list(&ci)], [200, 403]);
+    assert!([401, 403].contains(&list(&old)));
+}
+
+#[test]
+fn a_user_without_an_account_keeps_its_databases_when_it_creates_a_bucket() {
+    let (cluster, gateway) = guarded();
+    for command in ["role create app", "role grant app readwrite --all", "user create app --role app"] {
+        cluster.does("ann", command);
+    }
+    let token = cluster.does("ann", "token create app").trim().to_owned();
+    cluster.follow();
+    let (auth, header) = (format!("AUTH {token}"), format!("Authorization: Bearer {token}"));
+    let put = |path| gateway.ask("PUT", path, &[&header], "").status;
+    assert_eq!(redis(&gateway, &[&auth, "SET a 1"]), ["+OK", "+OK"]);
+    assert_eq!([put("/accounts/app/buckets/files"), put("/accounts/default/buckets/files")], [201, 400]);
+    assert_eq!(redis(&gateway, &[&auth, "GET a"]), ["+OK", "1"]);
+
+    assert_eq!(put("/accounts/other"), 403);
+    assert_eq!(gateway.ask("DELETE", "/accounts/other", &[], "").status, 404, "a refused creation leaves nothing");
+}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use nokv_client::{Client, Error, HistoryPin, Refusal, Token};
-use nokv_spaces::AccountId;
+use nokv_spaces::{AccountId, Directory, Kind};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -17,8 +17,8 @@ use super::serve::Shared;
 use super::session::Session;
 use crate::Denial;
 use crate::entrance::Identity;
-use crate::kv::accounts;
 use crate::kv::error::KvError;
+use crate::kv::{accounts, users};
 use crate::limits::{Asker, Share};
 use crate::redis::commands::table::{Action, Command};
 use crate::redis::protocol::reply::Reply;
@@ -255,6 +255,7 @@ impl Shared {
     ) -> Result<Option<Arc<Self>>, KvError> {
         let account = named.unwrap_or(user);
         let id = match accounts::check_name(account) {
+            Ok(()) if named.is_none() => find_own(&client, user).await,
             Ok(()) => find(&client, account).await,
             Err(_) => Ok(None),
         };
@@ -307,4 +308,16 @@ impl Shared {
 
 async fn find(client: &Client, account: &str) -> Result<Option<AccountId>, KvError> {
     accounts::find(&client.begin().await?, account).await
+}
+
+/// The account of a user's name, unless it only holds buckets: creating a bucket must not change a user's databases.
+async fn find_own(client: &Client, user: &str) -> Result<Option<AccountId>, KvError> {
+    let transaction = client.begin().await?;
+    let Some(id) = accounts::find(&transaction, user).await? else { return Ok(None) };
+    if accounts::has_names(&transaction, Directory::of(id, Kind::Database)).await? {
+        return Ok(Some(id));
+    }
+    // A node of release 0.4 names no roles.
+    let roles = client.who_am_i().await?.roles;
+    Ok((roles.is_empty() || roles.contains(&users::role_name(user))).then_some(id))
 }

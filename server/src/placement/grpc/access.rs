@@ -115,12 +115,13 @@ impl<E: Engine> Placement<E> {
     /// The same for themselves.
     pub(crate) fn who_asks(&self, request: &Request<WhoAmIRequest>) -> Result<WhoAmIResponse, Status> {
         self.check_cluster(Some(&header(request.get_ref().cluster_id)))?;
-        let enabled = self.look(|leader| leader.state.access().enabled)?;
+        let table = self.look(|leader| leader.state.access().clone())?;
         let user = match self.caller_of(request)? {
             Caller::User(name) => name,
             Caller::Node | Caller::Unknown => String::new(),
         };
-        Ok(WhoAmIResponse { user, enabled })
+        let roles = table.users.iter().find(|known| known.name == user).map(|known| known.roles.clone());
+        Ok(WhoAmIResponse { user, enabled: table.enabled, roles: roles.unwrap_or_default() })
     }
 
     /// The response to a change once a semi-synchronous standby has it, or else the code `unconfirmed`.

@@ -55,12 +55,30 @@ impl<'a> ShownKey<'a> {
     pub fn new(key: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
         Self(key.as_ref())
     }
+
+    /// The beginning of a key that may be shown. An entry of an index has a field of a value after the index's id, and
+    /// values are never shown. The crate `nokv_spaces` defines that layout, and tests this function.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn visible(self) -> &'a [u8] {
+        let length = match self.0.strip_prefix(b"\xffNK") {
+            Some([4, ..]) => 16,
+            // In an account's range, as a user key and as an encoded key.
+            Some([5, _, _, _, _, 4, ..] | [5, _, _, _, _, 0xff, 4, ..]) => 21,
+            _ => return self.0,
+        };
+        self.0.get(..length).unwrap_or(self.0)
+    }
 }
 
 impl fmt::Display for ShownKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let key = self.0.escape_ascii();
-        if KeysInTexts::now() == KeysInTexts::Shown { key.fmt(f) } else { write!(f, "{OPENS}{key}{CLOSES}") }
+        let visible = self.visible();
+        let (key, rest) = (visible.escape_ascii(), if visible.len() < self.0.len() { "..." } else { "" });
+        match KeysInTexts::now() {
+            KeysInTexts::Shown => write!(f, "{key}{rest}"),
+            _ => write!(f, "{OPENS}{key}{rest}{CLOSES}"),
+        }
     }
 }
 

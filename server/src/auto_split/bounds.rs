@@ -3,11 +3,14 @@
 //! The transactional clients of TiKV and TinyKV decode every boundary, and fail on the regions next to a boundary that
 //! is not an encoded key. An encoded key separates raw keys that differ in their first eight bytes. Other raw keys are
 //! separated only when their region is too large.
+//!
+//! Every user sees all boundaries, and the entries of an index contain fields of values. A boundary within an index is
+//! therefore no entry, but a beginning that many entries share, and one more byte.
 
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView};
+use nokv_engine::{Cf, Cursor as _, KeyRange, ReadView, ShownKey};
 use nokv_percolator::Key;
 use nokv_proto::metapb::Region;
 use nokv_raftstore::key_sample::SAMPLED_KEY_BYTES_MAX;
@@ -40,7 +43,7 @@ pub(super) fn keys_by_size(
     limits: &SizeLimits,
 ) -> Result<SplitKeys, StoreError> {
     if !is_decodable(&region.start_key) || !is_decodable(&region.end_key) {
-        return find_split_keys(view, region, limits, bound_of);
+        return split_keys(view, region, limits, bound_of);
     }
     let found = decodable_keys(view, region, limits)?;
     if !found.keys.is_empty() || !limits.exceeded_by(found.walked) {
@@ -50,9 +53,49 @@ pub(super) fn keys_by_size(
     let target = RegionSize { bytes: limits.target.bytes / 4, records: limits.target.records / 4 };
     let uneven = decodable_keys(view, region, &SizeLimits { max: target, target, split_keys_max: 1 })?;
     if uneven.keys.is_empty() {
-        return find_split_keys(view, region, limits, bound_of);
+        return split_keys(view, region, limits, bound_of);
     }
     Ok(SplitKeys { keys: uneven.keys, ..found })
+}
+
+/// Like [`find_split_keys`], but a split key within an index is the shortest key in the last quarter of its part.
+fn split_keys(
+    view: &impl ReadView,
+    region: &Region,
+    limits: &SizeLimits,
+    bound: impl Fn(Cf, &[u8]) -> Option<&[u8]>,
+) -> Result<SplitKeys, StoreError> {
+    let mut found = find_split_keys(view, region, limits, bound)?;
+    let target = RegionSize { bytes: limits.target.bytes / 4 * 3, records: limits.target.records / 4 * 3 };
+    let three_quarters = SizeLimits { max: target, target, split_keys_max: 1 };
+    let mut part = region.clone();
+    for key in &mut found.keys {
+        part.end_key = key.clone();
+        if let Some((entry, visible)) = index_entry(key) {
+            let earlier = find_split_keys(view, &part, &three_quarters, bound_of)?.keys.pop();
+            let earlier = Key::first_from(earlier.as_ref().unwrap_or(&part.start_key));
+            let shared = entry.iter().zip(&earlier).take_while(|(one, other)| one == other).count();
+            *key = encoded_beginning(&entry, visible.max(shared + 1));
+        }
+        part.start_key = part.end_key.clone();
+    }
+    Ok(found)
+}
+
+/// If `bound` lies among the entries of an index: its user key, and the number of bytes before the indexed value.
+fn index_entry(bound: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let key = Key::decode_encoded(bound).ok()?;
+    let visible = ShownKey::new(&key).visible().len();
+    (visible < key.len()).then_some((key, visible))
+}
+
+fn encoded_beginning(key: &[u8], bytes: usize) -> Bytes {
+    Key::encode(key.get(..bytes).unwrap_or(key)).into_encoded()
+}
+
+/// A bound at a single key, as of a request or a backup. Of an indexed value, the type and the first byte are kept.
+pub(crate) fn without_value(bound: Bytes) -> Bytes {
+    index_entry(&bound).map_or(bound, |(entry, visible)| encoded_beginning(&entry, visible + 2))
 }
 
 /// Like [`find_split_keys`], but every split key is an encoded key.
@@ -63,7 +106,7 @@ pub(super) fn decodable_keys(
 ) -> Result<SplitKeys, StoreError> {
     // The first encoded key after the previous record, if that record is raw.
     let after_previous = RefCell::new(None::<Bytes>);
-    let mut found = find_split_keys(view, region, limits, |cf, key| {
+    let mut found = split_keys(view, region, limits, |cf, key| {
         if cf != Cf::Raw {
             after_previous.take();
             return bound_of(cf, key);
@@ -124,6 +167,7 @@ fn goes_through_a_key(raw: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use nokv_engine::{Engine as _, MemoryEngine, WriteBatch};
     use nokv_percolator::Timestamp;
 
     use super::*;
@@ -172,5 +216,20 @@ mod tests {
         assert_eq!([true, false].map(|encodes| bound_before(b"r\0\0\0user", encodes)), [None, None]);
         assert_eq!(bound_of(Cf::Raw, b"r\0\0\x01user"), None, "another keyspace");
         assert_eq!(bound_of(Cf::Raw, b"r\x01"), Some(&b"r\x01"[..]));
+    }
+
+    #[test]
+    fn a_bound_within_an_index_has_only_the_beginning_of_a_value() {
+        const INDEX: &[u8] = b"\xffNK\x04spaceindexid";
+        let entry = |number: u32| Key::encode(&[INDEX, format!("\x04{number:04}@example.com").as_bytes()].concat());
+        let (engine, mut batch) = (MemoryEngine::new(), WriteBatch::new());
+        (0..2_000).for_each(|number| batch.put(Cf::Write, &entry(number).append_ts(Timestamp(7)), b"1"));
+        engine.write(&batch, false).unwrap();
+        let size = |records| RegionSize { bytes: u64::MAX, records };
+        let limits = SizeLimits { max: size(900), target: size(617), split_keys_max: 9 };
+        let found = keys_by_size(&engine.view(), &Region::default(), &limits).unwrap();
+        let value = |bound: &Bytes| Key::decode_encoded(bound).unwrap().split_off(INDEX.len() + 1);
+        assert_eq!(Vec::from_iter(found.keys.iter().map(value)), [b"06", b"12"]);
+        assert_eq!(value(&without_value(entry(1_234).into_encoded())), b"1");
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use nokv_proto::metapb::Region;
 use nokv_raftstore::RegionExt as _;
 
-use super::bounds::bound_before;
+use super::bounds::{bound_before, without_value};
 
 /// With fewer keys, nothing is known of where the load is.
 const SAMPLE_MIN: usize = 16;
@@ -34,7 +34,8 @@ pub(super) fn split_key_by_load(sample: &[Vec<u8>], region: &Region) -> Verdict 
         return Verdict::Unknown;
     }
     let (earlier, later) = (sorted(inside.get(..inside.len() / 2)), sorted(inside.get(inside.len() / 2..)));
-    let mut bounds: Vec<Bytes> = inside.iter().filter_map(|key| bound_before(key, region.encodes_raw_v2)).collect();
+    let bounds = inside.iter().filter_map(|key| bound_before(key, region.encodes_raw_v2));
+    let mut bounds: Vec<Bytes> = bounds.map(without_value).collect();
     bounds.sort_unstable();
     bounds.dedup();
     bounds.retain(|bound| *bound > region.start_key && region.check_key(bound).is_ok());

@@ -32,6 +32,7 @@ use nokv_transport::RegionId;
 use slog::{Logger, info, warn};
 use tokio::sync::watch;
 
+pub(crate) use self::bounds::without_value;
 use self::bounds::{decodable_keys, is_decodable, keys_by_size};
 use self::by_load::{Verdict, split_key_by_load};
 use self::sizes::Sizes;

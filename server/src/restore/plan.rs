@@ -237,11 +237,12 @@ pub(super) fn region_bounds(tasks: &[Task]) -> Vec<Bytes> {
     let (mut bounds, mut bytes) = (Vec::new(), 0);
     for (start, data_bytes) in starts {
         if bytes >= REGION_BYTES {
-            bounds.push(Key::encode(&Key::first_from(start)).into_encoded());
+            bounds.push(crate::auto_split::without_value(Key::encode(&Key::first_from(start)).into_encoded()));
             bytes = 0;
         }
         bytes += data_bytes;
     }
+    bounds.dedup();
     bounds
 }
 

@@ -11,6 +11,7 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use nokv_engine::ShownKey;
 use nokv_proto::nokvpb::HotKey;
 use nokv_transport::RegionId;
 use parking_lot::Mutex;
@@ -139,9 +140,10 @@ impl HotKeys {
         }
         keys.retain(|key| key.samples >= SAMPLES_MIN);
         keys.sort_by_key(|key| Reverse(key.count));
+        let shown_bytes = |tracked: &Tracked| ShownKey::new(&tracked.key).visible().len().min(KEY_BYTES_MAX);
         let report = |tracked: &Tracked| HotKey {
-            key: tracked.key.iter().copied().take(KEY_BYTES_MAX).collect(),
-            is_truncated: tracked.key.len() > KEY_BYTES_MAX,
+            key: tracked.key.iter().copied().take(shown_bytes(tracked)).collect(),
+            is_truncated: tracked.key.len() > shown_bytes(tracked),
             is_raw: tracked.kind != KeyKind::Transactional,
             region_id: tracked.region.0,
             count: tracked.count,
@@ -230,5 +232,14 @@ mod tests {
         access(&hot, b"calm", 900, 2 * WINDOW_MS);
         let found = counts(&hot, 2 * WINDOW_MS);
         assert!(matches!(&found[..], [(key, 500..900)] if key == "calm"), "{found:?}");
+    }
+
+    #[test]
+    fn an_entry_of_an_index_is_reported_without_its_value() {
+        let hot = HotKeys::default();
+        let entry = nokv_percolator::Key::encode(b"\xffNK\x04spaceindexidsecret");
+        hot.note((KeyKind::Transactional, RegionId(1)), [entry.as_encoded(); 5], || 0);
+        let [reported] = &hot.hottest(0)[..] else { panic!("one key is hot") };
+        assert_eq!((&reported.key[..], reported.is_truncated), (&b"\xffNK\x04spaceindexid"[..], true));
     }
 }

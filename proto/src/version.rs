@@ -107,6 +107,8 @@ features! {
     RegionPause = (0, 5, "pausing the scheduling of a region"),
     /// The service `nokvpb.BackupPolicy`, field 6 of the schedule, a location's file `policy` and its guests' claims.
     BackupPolicy = (0, 5, "the backup policy"),
+    /// Indexes whose id has the highest bit set. Their entries hold the nearest double of each number.
+    ExactIndexes = (0, 5, "an index with exact doubles"),
 }
 
 /// A feature was used before the upgrade was finished. Nothing was changed.

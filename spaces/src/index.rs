@@ -27,6 +27,7 @@ const END_OF_TEXT: [u8; 2] = [0, 1];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Index {
     /// Its number: the timestamp of the transaction that made it, or one shortly behind, so that none comes twice.
+    /// From cluster version 0.5 on, the highest bit is set too.
     pub id: u64,
     /// Its name, up to 255 bytes.
     pub name: String,
@@ -120,6 +121,11 @@ fn ordered(value: f64) -> [u8; 8] {
 }
 
 impl Index {
+    /// The bit of [`Self::id`] that is set if the entries hold the nearest double of each number. In other indexes the
+    /// doubles are those of `serde_json`, which may miss the nearest one by a few steps.
+    #[doc(hidden)]
+    pub const EXACT: u64 = 1 << 63;
+
     fn space(space: Space) -> Space {
         Space { kind: Kind::Index, ..space }
     }
@@ -210,6 +216,8 @@ pub fn parts_of(space: Space) -> [Space; 2] {
 
 #[cfg(test)]
 mod tests {
+    use nokv_percolator::{Key, ShownKey};
+
     use super::*;
     use crate::space::{AccountId, SpaceId};
 
@@ -276,6 +284,22 @@ mod tests {
             record.push(9);
             let mut rest = &record[..];
             assert_eq!((Index::take(&mut rest).unwrap(), rest), (index, &[9][..]));
+        }
+    }
+
+    #[test]
+    fn an_entry_is_shown_without_its_value() {
+        for account in [AccountId::NONE, AccountId(9)] {
+            let space = Space { account, ..Space::new(SpaceId(7)) };
+            let (name, path) = (String::new(), String::new());
+            let index = Index { id: 3, name, path, is_unique: false, state: IndexState::Ready, since_ms: 0 };
+            let (entry, _) = index.entry(space, &IndexedValue::text("secret"), b"key");
+            assert_eq!(ShownKey::new(&entry).visible(), &index.entries(space).0[..]);
+            for key in [&entry[..], Key::encode(&entry).as_encoded()] {
+                let shown = ShownKey::new(key).to_string();
+                assert!(shown.ends_with("...") && !shown.contains("se"), "{shown}");
+            }
+            assert!(ShownKey::new(&space.key(b"a rather long key")).to_string().ends_with("a rather long key"));
         }
     }
 }

@@ -79,6 +79,18 @@ impl Client {
         Ok(self.cluster_version().await?.require(feature)?)
     }
 
+    /// Whether the cluster version enables `feature`. False in a cluster without placement.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] at the deadline.
+    #[doc(hidden)]
+    pub async fn enables(&self, feature: Feature) -> crate::Result<bool> {
+        if self.inner.router.placement().is_none() {
+            return Ok(false);
+        }
+        Ok(self.ask_placement(&mut self.budget("look up cluster version"), ask_version).await?.enables(feature))
+    }
+
     /// Like [`Client::require`], with retries until the deadline, for a feature that needs nothing of the stores: a
     /// cluster without placement has it.
     pub(crate) async fn require_with_placement(&self, feature: Feature) -> crate::Result<()> {

@@ -8,7 +8,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nokv_client::{Client, HistoryPin, ScanRange, Timestamp, Transaction, Versioned};
+use nokv_client::{Client, Feature, HistoryPin, ScanRange, Timestamp, Transaction, Versioned};
 use nokv_spaces::{AccountId, Directory, Dropped, Index, Kind, Layout, Space, SpaceOptions, parts_of};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -172,12 +172,15 @@ impl Buckets {
         if distribution.sharding().is_some() {
             client.require_sharding().await?;
         }
+        let has_indexes = indexes.as_ref().is_some_and(|indexes| !indexes.is_empty());
+        let exact = if has_indexes && client.enables(Feature::ExactIndexes).await? { Index::EXACT } else { 0 };
         let made = name_anew(client, |transaction, names| {
             let (name, distribution, indexes) = (name.clone(), distribution.clone(), indexes.clone());
             Box::pin(async move {
+                let first_id = transaction.start_ts().0 | exact;
                 if let Some((directory, bucket)) = name.find(transaction).await? {
                     distribution.check(bucket.layout.sharding.as_ref())?;
-                    let next = indexes.map(|indexes| next_indexes(&bucket, &indexes, transaction));
+                    let next = indexes.map(|indexes| next_indexes(&bucket, &indexes, first_id));
                     if let Some(next) = next.filter(|next| !are_same(next, &bucket.indexes)) {
                         name.write(transaction, directory, &bucket.layout, next)?;
                     }
@@ -194,7 +197,7 @@ impl Buckets {
                 let (account, _) = find_or_add(transaction, &name.account).await?;
                 let directory = Directory::of(account, Kind::Space);
                 let id = add(transaction, directory, &name.bucket).await?;
-                let indexes = first_indexes(&indexes.unwrap_or_default(), transaction);
+                let indexes = first_indexes(&indexes.unwrap_or_default(), first_id);
                 let space = Space { account, kind: Kind::Space, id };
                 let layout = Layout { space, sharding: distribution.sharding().cloned() };
                 name.write(transaction, directory, &layout, indexes)?;
@@ -267,5 +270,8 @@ impl Buckets {
 /// True if nothing is to be written: a time that is only written out changes nothing.
 fn are_same(next: &[Index], known: &[Index]) -> bool {
     next.len() == known.len()
-        && next.iter().zip(known).all(|(next, known)| (next.id, next.state) == (known.id, known.state))
+        && next
+            .iter()
+            .zip(known)
+            .all(|(next, known)| (next.id, next.state, &next.name) == (known.id, known.state, &known.name))
 }

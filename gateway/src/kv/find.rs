@@ -201,7 +201,7 @@ fn usable<'b>(bucket: &'b Bucket, name: &str, at: Timestamp) -> Result<&'b Index
         IndexState::Refused | IndexState::Dropped => Err(KvError::Invalid(format!(
             "failed to build the index {name:?}: two keys have the same value, a string is too long, or a document is \
              not valid JSON (long numbers that round to one double are the same value); fix the entries and create \
-             the index again"
+             the index again; the gateway's log names the keys"
         ))),
     }
 }
@@ -255,7 +255,7 @@ impl Wanted {
         match self {
             Self::Equal(text) => {
                 let only = |value: IndexedValue| [value.clone(), value];
-                let typed = surroundings(text).unwrap_or_else(|| only(value_of(text)));
+                let typed = surroundings(text).unwrap_or_else(|| only(value_of(text, index)));
                 let mut spans = vec![typed, only(IndexedValue::text(text))];
                 spans.dedup();
                 spans.iter().map(|[least, most]| ScanRange { start: of(least).0, end: of(most).1 }).collect()
@@ -265,7 +265,7 @@ impl Wanted {
                 let are_texts = [from, to].into_iter().flatten().any(|text| !is_number(text));
                 let span = |text: &String| match are_texts {
                     true => [text_of(text), text_of(text)],
-                    false => surroundings(text).unwrap_or_else(|| [value_of(text), value_of(text)]),
+                    false => surroundings(text).unwrap_or_else(|| [value_of(text, index), value_of(text, index)]),
                 };
                 let from = from.as_ref().map(span).map(|[least, _]| least);
                 let to = to.as_ref().map(span).map(|[_, most]| most);
@@ -291,8 +291,9 @@ fn is_number(text: &str) -> bool {
 }
 
 /// A value typed as JSON, or else as text without quotes.
-fn value_of(text: &str) -> IndexedValue {
-    serde_json::from_str(text).ok().as_ref().and_then(scalar).unwrap_or_else(|| IndexedValue::text(text))
+fn value_of(text: &str, index: &Index) -> IndexedValue {
+    let typed = serde_json::from_str(text).ok().and_then(|value| scalar(&value, index, || Some(text.to_owned())));
+    typed.unwrap_or_else(|| IndexedValue::text(text))
 }
 
 /// A text with or without quotes.
@@ -316,7 +317,7 @@ mod tests {
         let ranges = wanted.ranges(&bucket, &index);
         let values = ["null", "true", "-1", "7", "7.5", "10", "\"\"", "\"10\"", "\"7\"", "\"a\"", "\"b\""];
         let is_in = |value: &&str| {
-            let (entry, _) = index.entry(bucket.layout.space, &value_of(value), b"key");
+            let (entry, _) = index.entry(bucket.layout.space, &value_of(value, &index), b"key");
             ranges.iter().any(|range| range.start <= entry && entry < range.end)
         };
         values.into_iter().filter(is_in).map(str::to_owned).collect()

@@ -13,7 +13,7 @@ use super::area::Area;
 use super::bucket::Bucket;
 use super::error::{KvError, Result};
 use super::json_text::from_saved;
-use super::long_numbers::{ADVICE, Exact, is_long};
+use super::long_numbers::{ADVICE, Exact, is_long, text_at};
 use super::transact::Written;
 use crate::testing::failpoints::{FORGET_UNCHANGED_CLAIMS, TRUST_EXPIRED_ENTRIES};
 
@@ -45,7 +45,11 @@ struct Previous {
 pub(crate) fn places<'i>(value: &[u8], indexes: impl Iterator<Item = &'i Index>) -> Vec<Place> {
     let parsed = from_saved::<Value>(value);
     let of = |index: &Index| match &parsed {
-        Ok(parsed) => parsed.pointer(&index.path).map_or(Place::None, place),
+        Ok(parsed) => match parsed.pointer(&index.path) {
+            Some(Value::String(text)) if text.len() > TEXT_BYTES_MAX => Place::TooLong,
+            Some(field) => scalar(field, index, || text_at(value, &index.path)).map_or(Place::None, Place::At),
+            None => Place::None,
+        },
         Err(error) if index.is_unique && begins_like_json(value, &index.path) => Place::Malformed(error.to_string()),
         Err(_) => Place::None,
     };
@@ -79,21 +83,15 @@ fn check(place: &Place, Index { name, path, .. }: &Index, key: &Bytes) -> Result
     }))
 }
 
-fn place(value: &Value) -> Place {
-    match value {
-        Value::String(text) if text.len() > TEXT_BYTES_MAX => Place::TooLong,
-        value => scalar(value).map_or(Place::None, Place::At),
-    }
-}
-
-/// A JSON value as indexes have it; `None` for lists and objects.
-pub(super) fn scalar(value: &Value) -> Option<IndexedValue> {
+/// A JSON value as `index` has it; `None` for lists and objects. `text` returns the value as it was written.
+pub(super) fn scalar(value: &Value, index: &Index, text: impl FnOnce() -> Option<String>) -> Option<IndexedValue> {
     Some(match value {
         Value::Null => IndexedValue::null(),
         Value::Bool(value) => IndexedValue::boolean(*value),
         Value::Number(number) => match (number.as_i64(), number.as_u64()) {
             (Some(number), _) => IndexedValue::integer(number.into()),
             (None, Some(number)) => IndexedValue::integer(number.into()),
+            (None, None) if index.id & Index::EXACT != 0 => IndexedValue::float(text()?.trim().parse().ok()?),
             (None, None) => IndexedValue::float(number.as_f64()?),
         },
         Value::String(text) => IndexedValue::text(text),
@@ -261,6 +259,20 @@ mod tests {
             (r#""\ud83d""#, ""),
         ] {
             assert!(matches!(place(value, path), Place::Malformed(_)), "{value} {path}");
+        }
+    }
+
+    #[test]
+    fn a_new_index_has_the_nearest_double_and_an_earlier_one_keeps_its_entries() {
+        let place = |id, number: &str| {
+            let (name, path) = (String::new(), "/x".to_owned());
+            let index = Index { id, name, path, is_unique: true, state: IndexState::Ready, since_ms: 0 };
+            places(format!(r#"{{"x": {number} }}"#).as_bytes(), std::iter::once(&index)).remove(0)
+        };
+        let at = |number: f64| Place::At(IndexedValue::float(number));
+        for number in ["99.08701741838819", "99.087017418388186", "99.0870174183882", "9007199254740991.0", "-0"] {
+            assert_eq!(place(Index::EXACT | 1, number), at(number.parse().unwrap()), "{number}");
+            assert_eq!(place(1, number), at(serde_json::from_str(number).unwrap()), "{number}");
         }
     }
 }

@@ -45,17 +45,22 @@ impl Exact {
 
     /// The number at a JSON Pointer.
     pub(super) fn in_document(document: &[u8], path: &str) -> Option<Self> {
-        let document: Box<RawValue> = from_saved(document).ok()?;
-        let found = path.split('/').skip(1).try_fold(&*document, |parent, step| {
-            if parent.get().starts_with('[') {
-                let elements: Vec<&RawValue> = serde_json::from_str(parent.get()).ok()?;
-                return elements.get(step.parse::<usize>().ok()?).copied();
-            }
-            let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(parent.get()).ok()?;
-            members.remove(&step.replace("~1", "/").replace("~0", "~"))
-        });
-        Self::parse(found?.get())
+        Self::parse(&text_at(document, path)?)
     }
+}
+
+/// The JSON text at a JSON Pointer.
+pub(super) fn text_at(document: &[u8], path: &str) -> Option<String> {
+    let document: Box<RawValue> = from_saved(document).ok()?;
+    let found = path.split('/').skip(1).try_fold(&*document, |parent, step| {
+        if parent.get().starts_with('[') {
+            let elements: Vec<&RawValue> = serde_json::from_str(parent.get()).ok()?;
+            return elements.get(step.parse::<usize>().ok()?).copied();
+        }
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(parent.get()).ok()?;
+        members.remove(&step.replace("~1", "/").replace("~0", "~"))
+    });
+    Some(found?.get().to_owned())
 }
 
 impl Ord for Exact {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_client::jobs::{Backoff, Owner};
-use nokv_client::{Client, ScanRange, Transaction};
+use nokv_client::{Client, ScanRange, ShownKey};
 use nokv_percolator::failpoint;
 use nokv_proto::nokvpb::{Job, job};
 use nokv_spaces::{Index, IndexState};
+use slog::{Logger, warn};
 
 use super::area::Area;
 use super::bucket::Bucket;
@@ -39,10 +40,10 @@ pub(crate) struct IndexWanted {
 }
 
 impl IndexWanted {
-    /// True if `index` is this one, and of use.
+    /// True if `index` has the entries of this one, under whichever name, and is of use.
     fn is(&self, index: &Index) -> bool {
         let is_alive = matches!(index.state, IndexState::Filling | IndexState::Ready);
-        is_alive && (&index.name, &index.path, index.is_unique) == (&self.name, &self.path, self.is_unique)
+        is_alive && (&index.path, index.is_unique) == (&self.path, self.is_unique)
     }
 
     fn check(&self) -> Result<()> {
@@ -76,21 +77,28 @@ pub(crate) fn check_wanted(wanted: &[IndexWanted]) -> Result<()> {
 }
 
 /// The indexes of a new bucket, which has nothing that could be missing in them.
-pub(crate) fn first_indexes(wanted: &[IndexWanted], transaction: &Transaction) -> Vec<Index> {
-    wanted.iter().zip(transaction.start_ts().0..).map(|(index, id)| new(index, id, IndexState::Ready)).collect()
+pub(crate) fn first_indexes(wanted: &[IndexWanted], first_id: u64) -> Vec<Index> {
+    wanted.iter().zip(first_id..).map(|(index, id)| new(index, id, IndexState::Ready)).collect()
 }
 
-/// What a bucket's record names once `wanted` are to be its indexes.
-pub(crate) fn next_indexes(bucket: &Bucket, wanted: &[IndexWanted], transaction: &Transaction) -> Vec<Index> {
-    let since = |index: &Index| Index { since_ms: bucket.since_ms(index), ..index.clone() };
-    let kept = bucket.indexes.iter().map(|index| match index.state {
-        IndexState::Dropped => since(index),
-        _ if wanted.iter().any(|wanted| wanted.is(index)) => since(index),
-        _ => Index { state: IndexState::Dropped, since_ms: 0, ..index.clone() },
-    });
-    let missing = wanted.iter().filter(|wanted| !bucket.indexes.iter().any(|index| wanted.is(index)));
-    let added = missing.zip(transaction.start_ts().0..).map(|(index, id)| new(index, id, IndexState::Filling));
-    kept.chain(added).collect()
+/// What a bucket's record names once `wanted` are to be its indexes. An index whose name alone changes keeps its
+/// entries, so that a unique one is never suspended.
+pub(crate) fn next_indexes(bucket: &Bucket, wanted: &[IndexWanted], first_id: u64) -> Vec<Index> {
+    let is_same = |wanted: &IndexWanted, index: &Index| wanted.name == index.name && wanted.is(index);
+    let mut missing: Vec<_> = wanted.iter().filter(|it| !bucket.indexes.iter().any(|has| is_same(it, has))).collect();
+    let mut next = Vec::new();
+    for index in &bucket.indexes {
+        let kept = Index { since_ms: bucket.since_ms(index), ..index.clone() };
+        next.push(if index.state == IndexState::Dropped || wanted.iter().any(|wanted| is_same(wanted, index)) {
+            kept
+        } else if let Some(at) = missing.iter().position(|wanted| wanted.is(index)) {
+            Index { name: missing.remove(at).name.clone(), ..kept }
+        } else {
+            Index { state: IndexState::Dropped, since_ms: 0, ..kept }
+        });
+    }
+    next.extend(missing.into_iter().zip(first_id..).map(|(index, id)| new(index, id, IndexState::Filling)));
+    next
 }
 
 fn new(wanted: &IndexWanted, id: u64, state: IndexState) -> Index {
@@ -111,7 +119,7 @@ pub(super) fn job_of(client: &Client, bucket: &Bucket, index: &Index) -> Owner {
 }
 
 /// Does all that is to be done for the indexes of a bucket, one after the other, unless another process is at it.
-pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result<()> {
+pub(crate) async fn finish_indexes(client: &Client, name: &BucketName, log: &Logger) -> Result<()> {
     let client = &client.in_one_history();
     loop {
         let Some(bucket) = read_record(client, name).await?.filter(|_| !client.is_standby()) else { return Ok(()) };
@@ -120,7 +128,7 @@ pub(crate) async fn finish_indexes(client: &Client, name: &BucketName) -> Result
         let Some(checkpoint) = job.acquire().await else { return Ok(()) };
         let (start, end) = bucket.layout.space.prefix_range(&[]);
         let left = ScanRange { start: if start < checkpoint && checkpoint < end { checkpoint } else { start }, end };
-        let build = Build { client, job: &job, bucket, index: &index, left, keys: 0 };
+        let build = Build { client, job: &job, bucket, index: &index, left, keys: 0, log };
         match job.until_fenced(Box::pin(build.run())).await {
             Some(Ok(step)) => {
                 let outcome = match step {
@@ -151,6 +159,7 @@ struct Build<'a> {
     /// The keys that may be missing in the index.
     left: ScanRange,
     keys: usize,
+    log: &'a Logger,
 }
 
 enum Step {
@@ -210,13 +219,17 @@ impl Build<'_> {
             return Ok(Step::Becomes(None));
         }
         Ok(match fill_page(client, &self.bucket, index, self.left.clone()).await? {
-            Some(next) if next < self.left.end => {
+            Filled::Until(next) if next < self.left.end => {
                 (self.left.start, self.keys) = (next.clone(), self.keys + PAGE_ROWS);
                 job.set_progress(next, format!("{} keys read by this owner", self.keys));
                 Step::GoesOn
             }
-            Some(_) => Step::Becomes(Some(IndexState::Ready)),
-            None => Step::Becomes(Some(IndexState::Refused)),
+            Filled::Until(_) => Step::Becomes(Some(IndexState::Ready)),
+            Filled::Refused(reason) => {
+                warn!(self.log, "failed to build an index";
+                    "bucket" => %self.bucket.name, "index" => ?index.name, "error" => reason);
+                Step::Becomes(Some(IndexState::Refused))
+            }
         })
     }
 }
@@ -241,8 +254,15 @@ async fn replace(client: &Client, name: &BucketName, index: &Index, next: Option
     changed.await
 }
 
-/// Adds the entries of the first page of `range`; returns where the rest begins, or `None` if they cannot be.
-async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanRange) -> Result<Option<Bytes>> {
+enum Filled {
+    /// The first key of the next page.
+    Until(Bytes),
+    /// The index cannot take a value. The text names the keys.
+    Refused(String),
+}
+
+/// Adds the entries of the first page of `range`.
+async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanRange) -> Result<Filled> {
     let area = Area::Bucket(Arc::new(bucket.clone()));
     let mut transaction = client.begin().await?;
     let now = transaction.start_ts();
@@ -258,9 +278,11 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
         };
         let found = nokv_client::Versioned { value, version: now };
         let Some(entry) = area.entry(&key, found, now)? else { continue };
+        let refused = |why: &str| Ok(Filled::Refused(format!("the value of key {:?} {why}", ShownKey::new(&key))));
         let value = match places(&entry.value, std::iter::once(index)).pop() {
             Some(Place::At(value)) => value,
-            Some(Place::TooLong | Place::Malformed(_)) => return Ok(None),
+            Some(Place::TooLong) => return refused("has a string that is too long"),
+            Some(Place::Malformed(_)) => return refused("is not valid JSON"),
             Some(Place::None) | None => continue,
         };
         let (entry, to) = index.entry(bucket.layout.space, &value, &key);
@@ -271,10 +293,10 @@ async fn fill_page(client: &Client, bucket: &Bucket, index: &Index, range: ScanR
         if let Some(holder) = holder
             && document_with(client, bucket, index, &value, &holder, now).await?.is_some()
         {
-            return Ok(None);
+            return refused(&format!("has the same field as that of key {:?}", ShownKey::new(&holder)));
         }
         transaction.put(entry, to)?;
     }
     transaction.commit().await?;
-    Ok(Some(next))
+    Ok(Filled::Until(next))
 }

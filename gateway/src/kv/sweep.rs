@@ -34,7 +34,7 @@ pub(crate) async fn sweep_buckets(client: &Client, log: &Logger) -> Result<u64, 
 /// Takes over the index builds that have no owner. Each reports its errors in its own job.
 pub(crate) async fn resume_indexes(client: &Client, log: &Logger) -> Result<(), KvError> {
     for name in buckets_with(client, |indexes| indexes.unwrap_or_default().iter().any(is_unfinished)).await? {
-        if let Err(error) = finish_indexes(client, &name).await {
+        if let Err(error) = finish_indexes(client, &name, log).await {
             warn!(log, "failed to finish building an index; will retry"; "bucket" => %name, "error" => %error);
         }
     }

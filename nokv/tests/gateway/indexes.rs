@@ -278,3 +278,16 @@ fn numbers_beyond_64_bits_are_exact_or_refused() {
     served.ask("DELETE", &format!("{USERS}/kv/ann"), &[], "");
     assert_eq!(put("bob", other).status, 204);
 }
+
+#[test]
+fn a_renamed_index_stays_unique_and_compares_doubles_exactly() {
+    let served = Served::start(1);
+    let put =
+        |key: &str, x: &str| served.ask("PUT", &format!("{USERS}/kv/{key}"), &[], format!(r#"{{"x":{x}}}"#)).status;
+    assert_eq!(with_indexes(&served, &json!([{"name": "old", "path": "/x", "unique": true}])), 201);
+    assert_eq!(put("ann", "99.08701741838819"), 204);
+    assert_eq!(with_indexes(&served, &json!([{"name": "new", "path": "/x", "unique": true}])), 204);
+    assert_eq!([put("bob", "99.087017418388186"), put("bob", "99.0870174183882")], [409, 204]);
+    assert_eq!(keys(&served, "index=new&equals=99.087017418388186"), ["ann"]);
+    assert_eq!(served.ask("GET", &format!("{USERS}/kv?index=old"), &[], "").status, 400);
+}

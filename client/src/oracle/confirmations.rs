@@ -17,7 +17,9 @@ use nokv_percolator::Timestamp;
 use nokv_proto::errors::ErrorCode;
 use nokv_proto::nokvpb::confirmation_request::Wait;
 use nokv_proto::nokvpb::{ConfirmationRequest, ConfirmationResponse};
-use tokio::sync::{Mutex, watch};
+use tokio::runtime::{self, Handle};
+use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard, watch};
+use tokio::task;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::OracleError;
@@ -48,6 +50,15 @@ pub struct Confirmations {
     known: watch::Sender<Known>,
     /// Held during a request, so that responses are applied in order.
     turn: Arc<Mutex<()>>,
+    renewal: Arc<parking_lot::Mutex<Option<Renewal>>>,
+}
+
+/// A renewal of the lease in the background. The task does not own its turn, because its runtime may become idle. A
+/// caller in another runtime takes the turn away, and the task then discards its response.
+struct Renewal {
+    runtime: runtime::Id,
+    task: task::Id,
+    _turn: OwnedMutexGuard<()>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -117,7 +128,7 @@ impl Known {
 impl Confirmations {
     /// Creates an empty state. No request is sent yet.
     pub fn new(source: Arc<dyn ConfirmationSource>) -> Self {
-        Self { source, known: watch::Sender::default(), turn: Arc::default() }
+        Self { source, known: watch::Sender::default(), turn: Arc::default(), renewal: Arc::default() }
     }
 
     /// Renews the lease in the background if less than half of it is left at `now`. Call this when a commit begins.
@@ -127,12 +138,25 @@ impl Confirmations {
             known.required.is_none() && known.acknowledge < now.later(MODE_LEASE_MS / 2)
         };
         if is_due && let Ok(turn) = self.turn.clone().try_lock_owned() {
-            let this = self.clone();
-            tokio::spawn(async move {
-                this.ask(Wait::None).await;
-                drop(turn);
-            });
+            let mut renewal = self.renewal.lock();
+            let task = tokio::spawn(self.clone().renew()).id();
+            *renewal = Some(Renewal { runtime: Handle::current().id(), task, _turn: turn });
         }
+    }
+
+    async fn renew(self) {
+        let is_own = |renewal: &Renewal| renewal.task == task::id();
+        let response = self.send(self.request(Wait::None)).await;
+        let has_failed = self.renewal.lock().as_ref().is_some_and(|it| is_own(it) && self.record(response).is_none());
+        if has_failed {
+            sleep(PAUSE).await;
+        }
+        self.renewal.lock().take_if(|renewal| is_own(renewal));
+    }
+
+    async fn take_turn(&self) -> MutexGuard<'_, ()> {
+        self.renewal.lock().take_if(|renewal| renewal.runtime != Handle::current().id());
+        self.turn.lock().await
     }
 
     /// Returns whether a commit at about `now` will wait for the standby, or `None` if placement does not respond in
@@ -143,7 +167,7 @@ impl Confirmations {
             return Some(is_required);
         }
         let asked = async {
-            let _turn = self.turn.lock().await;
+            let _turn = self.take_turn().await;
             match known() {
                 None => self.ask(Wait::None).await,
                 known => known,
@@ -242,7 +266,7 @@ impl Confirmations {
     async fn ask_until_known(&self, commit_ts: Timestamp) -> Result<(), Unconfirmed> {
         let outcome = || self.known.borrow().outcome(commit_ts);
         loop {
-            let _turn = self.turn.lock().await;
+            let _turn = self.take_turn().await;
             if let Some(outcome) = outcome() {
                 return outcome;
             }
@@ -255,15 +279,25 @@ impl Confirmations {
 
     /// Sends one request and returns whether commits must wait for the standby. The caller must hold the mutex.
     async fn ask(&self, wait: Wait) -> Option<bool> {
-        let known_ts = self.known.borrow().acknowledge.0;
-        match self.send(ConfirmationRequest { wait: wait.into(), known_ts, without_lease: false }).await {
+        let is_required = self.record(self.send(self.request(wait)).await);
+        if is_required.is_none() {
+            sleep(PAUSE).await;
+        }
+        is_required
+    }
+
+    fn request(&self, wait: Wait) -> ConfirmationRequest {
+        ConfirmationRequest { wait: wait.into(), known_ts: self.known.borrow().acknowledge.0, without_lease: false }
+    }
+
+    fn record(&self, response: Result<ConfirmationResponse, OracleError>) -> Option<bool> {
+        match response {
             Ok(response) => {
                 self.known.send_modify(|known| known.take(&response));
                 Some(response.required)
             }
             Err(OracleError::Unavailable(failure) | OracleError::Protocol(failure)) => {
                 self.known.send_modify(|known| known.failure = Some(failure));
-                sleep(PAUSE).await;
                 None
             }
         }
@@ -287,5 +321,26 @@ impl std::error::Error for Unconfirmed {}
 impl fmt::Debug for Confirmations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Confirmations").field(&*self.known.borrow()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Asynchronous;
+
+    impl ConfirmationSource for Asynchronous {
+        fn ask(&self, _: ConfirmationRequest) -> BoxFuture<'_, Result<ConfirmationResponse, OracleError>> {
+            Box::pin(std::future::ready(Ok(ConfirmationResponse::default())))
+        }
+    }
+
+    #[test]
+    fn a_renewal_in_an_idle_runtime_does_not_block_commits_in_another_runtime() {
+        let new = || runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let (confirmations, idle) = (Confirmations::new(Arc::new(Asynchronous)), new());
+        idle.block_on(async { confirmations.prepare(Timestamp(5)) });
+        assert_eq!(new().block_on(confirmations.wait(Timestamp(6), Duration::ZERO..=UNKNOWN_TIMEOUT)), Ok(()));
     }
 }

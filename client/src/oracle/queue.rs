@@ -8,10 +8,10 @@
 use std::future::Future;
 
 use nokv_percolator::Timestamp;
-use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::oracle::OracleError;
+use crate::per_runtime::PerRuntime;
 
 /// Maximum number of timestamps per request.
 const BATCH_MAX: u32 = 10_000;
@@ -33,8 +33,8 @@ pub(crate) trait OracleTransport: Clone + Send + 'static {
 #[derive(Debug)]
 pub(crate) struct OracleQueue<W> {
     transport: W,
-    /// The worker's queue. The worker starts on first use, because there may be no runtime before then.
-    queue: Mutex<Option<mpsc::Sender<Waiter>>>,
+    /// The worker's queue. Each runtime starts its own worker on first use.
+    queue: PerRuntime<Option<mpsc::Sender<Waiter>>>,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct Waiter {
 
 impl<W: OracleTransport> OracleQueue<W> {
     pub(crate) fn new(transport: W) -> Self {
-        OracleQueue { transport, queue: Mutex::new(None) }
+        OracleQueue { transport, queue: PerRuntime::default() }
     }
 
     /// Returns the transport. Changes must be made before the first timestamp is allocated.
@@ -68,7 +68,7 @@ impl<W: OracleTransport> OracleQueue<W> {
     fn queue(&self) -> mpsc::Sender<Waiter> {
         let mut queue = self.queue.lock();
         match queue.as_ref() {
-            // The queue is closed if the worker's runtime has shut down. A new worker is then started.
+            // The queue is closed if the worker has ended. A new worker is then started.
             Some(queue) if !queue.is_closed() => queue.clone(),
             _ => {
                 let (sender, receiver) = mpsc::channel(WAITERS_MAX);
@@ -79,7 +79,7 @@ impl<W: OracleTransport> OracleQueue<W> {
     }
 }
 
-/// The one task that sends requests to the oracle.
+/// The task that sends a runtime's requests to the oracle.
 struct Worker<W> {
     transport: W,
     /// The largest timestamp received so far. The next timestamp must be greater.
@@ -140,5 +140,32 @@ fn distribute(waiters: &mut Vec<Waiter>, answer: Result<Timestamp, OracleError>,
         }
         // If the caller was cancelled, its timestamps are never used, which is harmless.
         let _ = waiter.answer.send(mine);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[derive(Clone)]
+    struct Constant;
+
+    impl OracleTransport for Constant {
+        async fn reserve(&mut self, _: u32) -> Result<Timestamp, OracleError> {
+            Ok(Timestamp(7))
+        }
+    }
+
+    #[test]
+    fn an_idle_runtime_does_not_hold_up_the_timestamps_of_another_runtime() {
+        let new = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let (queue, runtimes) = (OracleQueue::new(Constant), [new(), new()]);
+        for runtime in &runtimes {
+            let first =
+                runtime.block_on(async { tokio::time::timeout(Duration::from_secs(1), queue.timestamps(1)).await });
+            assert_eq!(first.unwrap().unwrap(), Timestamp(7));
+        }
     }
 }

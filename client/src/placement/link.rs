@@ -4,12 +4,13 @@
 //!
 //! `members.rs` queries the nodes, `choice.rs` selects the cluster, and `failover.rs` replaces a leader that hangs.
 //! `slow_leader.rs` keeps a leader that is only slow. `census.rs` identifies the cluster of a list of stores, and
-//! `address.rs` parses addresses.
+//! `address.rs` parses addresses. `leader.rs` holds the connection to the leader.
 
 mod address;
 mod census;
 mod choice;
 mod failover;
+mod leader;
 mod members;
 mod slow_leader;
 
@@ -20,11 +21,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use nokv_percolator::Timestamp;
 use nokv_proto::errors::{self, ErrorCode};
-use nokv_proto::pdpb::pd_client::PdClient;
-use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, RequestHeader, UpdateGcSafePointRequest};
+use nokv_proto::pdpb::{GetMembersRequest, GetMembersResponse, Member, UpdateGcSafePointRequest};
 use nokv_transport::tls::Tls;
 use nokv_transport::{Carrier, Channel, Dialer, Patience, Recipient};
 use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
@@ -32,8 +33,10 @@ pub use self::address::names_a_port;
 use self::address::{HTTPS, has_scheme, host_and_port};
 pub use self::census::Listed;
 pub use self::choice::ClusterChoice;
+pub use self::leader::PlacementLeader;
 use self::members::ask_all;
 use crate::error::InvalidInput;
+use crate::per_runtime::PerRuntime;
 use crate::refusal::rejected_credentials;
 use crate::rpc::grpc::{never_left, status_text};
 
@@ -45,8 +48,6 @@ const PATIENCE: Patience = Patience { connect: QUESTION_MAX, ping_every: REQUEST
 /// The number of attempts of a request, each with the current leader, and the backoff between attempts.
 const TRIES: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(100);
-/// The maximum size of a response, which may list many regions with long keys.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// Metadata key that marks the status of [`search_ended`].
 const SEARCH_ENDED: &str = "nokv-search-ended";
 /// The error message of a leader search that was interrupted.
@@ -66,6 +67,8 @@ pub struct PlacementLink {
     known: Arc<Mutex<Known>>,
 }
 
+type Search = Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>;
+
 #[derive(Debug, Default)]
 struct Known {
     /// The seed addresses (HOST:PORT) that the caller supplied.
@@ -80,14 +83,14 @@ struct Known {
     recovery_number: u64,
     leader: Option<PlacementLeader>,
     /// The leader search in progress, if any.
-    search: Option<Shared<BoxFuture<'static, Result<PlacementLeader, Status>>>>,
+    search: PerRuntime<Option<Search>>,
     /// Held by the request that checks whether a slow leader has been replaced.
     asking: Arc<tokio::sync::Mutex<()>>,
     followers: failover::Followers,
     /// The last response with the members.
     last_members: Option<GetMembersResponse>,
-    /// True while a task refreshes the members periodically.
-    is_refreshing: bool,
+    /// The task that refreshes the members periodically.
+    refresher: Option<AbortHandle>,
     dialer: Dialer,
     /// An address that was given with `https://`.
     secure: Option<String>,
@@ -100,6 +103,13 @@ impl Known {
 
     fn expected(&self) -> Expected {
         Expected { cluster_id: self.cluster.id(), recovery_number: self.recovery_number }
+    }
+
+    /// Starts the task that refreshes the members of `link`, unless it is running. The task ends with its runtime.
+    fn keep_refreshing(&mut self, link: &Arc<Mutex<Known>>) {
+        if self.refresher.as_ref().is_none_or(AbortHandle::is_finished) {
+            self.refresher = Some(tokio::spawn(refresh_members(Arc::downgrade(link))).abort_handle());
+        }
     }
 
     fn take_in(&mut self, members: GetMembersResponse) {
@@ -132,45 +142,6 @@ impl Expected {
             )));
         }
         Ok(())
-    }
-}
-
-/// The last known placement leader, and a connection to it.
-#[derive(Clone, Debug)]
-pub struct PlacementLeader {
-    /// HOST:PORT.
-    pub address: Arc<str>,
-    /// The cluster id.
-    pub cluster_id: u64,
-    store_id: u64,
-    connection: Arc<Channel>,
-    /// True if a request timed out on the previous connection to this leader.
-    is_slow: bool,
-}
-
-impl PlacementLeader {
-    /// Connects to the leader listed in `members`. Any other node at that address rejects the calls.
-    fn named_by(members: &GetMembersResponse, dialer: &Dialer) -> Result<Self, Status> {
-        let (address, cluster_id) =
-            leader_url(members).ok_or_else(|| Status::unavailable("placement has no leader"))?;
-        let store_id = members.leader.as_ref().map_or(0, |leader| leader.member_id);
-        let channel = dialer.dial(&address, PATIENCE)?.to(Recipient { cluster_id, store_id });
-        Ok(Self { address: address.into(), cluster_id, store_id, connection: Arc::new(channel), is_slow: false })
-    }
-
-    /// A gRPC client of the leader.
-    pub fn client(&self) -> PdClient<Channel> {
-        PdClient::new(self.channel()).max_decoding_message_size(ANSWER_BYTES_MAX)
-    }
-
-    /// The connection.
-    pub fn channel(&self) -> Channel {
-        Channel::clone(&self.connection)
-    }
-
-    /// Header of requests.
-    pub fn header(&self) -> RequestHeader {
-        RequestHeader { cluster_id: self.cluster_id, ..RequestHeader::default() }
     }
 }
 
@@ -297,26 +268,30 @@ impl PlacementLink {
     /// # Errors
     /// If no responding node knows a leader. Retry.
     pub async fn leader(&self) -> Result<PlacementLeader, Status> {
-        if let Some(leader) = self.known.lock().leader.clone() {
-            return Ok(leader);
+        {
+            let mut known = self.known.lock();
+            if let Some(leader) = known.leader.clone() {
+                known.keep_refreshing(&self.known);
+                return Ok(leader);
+            }
         }
         if let Some(fault) = self.fault() {
             return Err(Status::invalid_argument(fault.to_string()));
         }
         // Concurrent callers share one search, because a connection for each caller would slow all of them down.
         let search = {
-            let mut known = self.known.lock();
+            let known = self.known.lock();
             let begin = || {
                 // The search runs in a separate task, so that it continues if the caller that started it is cancelled.
                 let search = tokio::spawn(search(Arc::downgrade(&self.known)));
                 let ended = |_| Err(search_ended());
                 search.map(move |found| found.unwrap_or_else(ended)).boxed().shared()
             };
-            known.search.get_or_insert_with(begin).clone()
+            known.search.lock().get_or_insert_with(begin).clone()
         };
         let found = search.await;
         if matches!(&found, Err(status) if status.metadata().contains_key(SEARCH_ENDED)) {
-            self.known.lock().search = None;
+            *self.known.lock().search.lock() = None;
         }
         found
     }
@@ -447,13 +422,11 @@ async fn search(link: Weak<Mutex<Known>>) -> Result<PlacementLeader, Status> {
     .await;
     let link = link.upgrade().ok_or_else(gone)?;
     let mut known = link.lock();
-    known.search = None;
+    *known.search.lock() = None;
     let (members, leader) = found?;
     known.take_in(members);
     known.leader = Some(leader.clone());
-    if !std::mem::replace(&mut known.is_refreshing, true) {
-        tokio::spawn(refresh_members(Arc::downgrade(&link)));
-    }
+    known.keep_refreshing(&link);
     Ok(leader)
 }
 

@@ -1,22 +1,22 @@
-//! Connections to stores, by address. If the wrong server responds, the connection is retired: its requests complete,
-//! and the next request resolves the host name again and opens a new connection.
+//! Connections to stores, by runtime and address. If the wrong server responds, the connection is retired: its
+//! requests complete, and the next request resolves the host name again and opens a new connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_transport::Recipient;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::RpcError;
+use crate::per_runtime::PerRuntime;
 
 /// The minimum age at which a connection is retired. It limits reconnects, because many requests fail together and a
 /// wrong DNS entry persists for a while.
 const AGE_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
-pub(super) struct Connections<T>(Mutex<BTreeMap<String, Entry<T>>>);
+pub(super) struct Connections<T>(PerRuntime<BTreeMap<String, Entry<T>>>);
 
 #[derive(Debug)]
 struct Entry<T> {
@@ -28,7 +28,7 @@ struct Entry<T> {
 
 impl<T> Default for Connections<T> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(PerRuntime::default())
     }
 }
 

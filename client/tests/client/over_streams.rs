@@ -114,6 +114,22 @@ fn found(value: &str) -> Reply {
     Reply::RawGet(RawGetResponse { value: value.to_owned().into(), ..Default::default() })
 }
 
+#[test]
+fn each_runtime_has_its_own_connections() {
+    let new = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (stores, cluster) = (tokio::runtime::Runtime::new().unwrap(), Cluster::new());
+    // This store has no streams, so each request uses the stream's task and then a unary connection.
+    let served = stores.block_on(serve(&cluster, 1, "127.0.0.1:0"));
+    let (rpc, at) = (StreamRpc::default(), served.address.to_string());
+    let context = nokv_proto::kvrpcpb::Context { peer: Some(Default::default()), ..Default::default() };
+    let request = RawGetRequest { context: Some(context), ..get("key") };
+    let ask = async || tokio::time::timeout(Duration::from_secs(60), rpc.raw_get(&at, request.clone())).await;
+    let idle = new();
+    new().block_on(ask()).unwrap().unwrap();
+    idle.block_on(ask()).unwrap().unwrap();
+    new().block_on(ask()).unwrap().unwrap();
+}
+
 #[tokio::test]
 async fn what_is_asked_together_leaves_together_and_each_gets_its_own_answer() {
     let (at, mut streams) = store("127.0.0.1:0").await;

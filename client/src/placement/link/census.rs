@@ -3,7 +3,7 @@
 //! If the client names its cluster, only the stores with that name count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 use super::choice::{GRACE, Witnesses};
 use super::members::compare_names;
 use super::{PlacementLink, REFRESH};
+use crate::per_runtime::PerRuntime;
 use crate::routing::directory::{DirectoryError, Located, RegionDirectory};
 
 /// Timeout for the first answer.
@@ -137,7 +138,7 @@ impl PlacementLink {
     pub fn guard(self, listed: Listed, directory: impl RegionDirectory) -> Arc<dyn RegionDirectory> {
         let cluster = self.cluster();
         let takes_anyone = cluster.is_of_command() && cluster.name().is_none() && self.addresses().len() == 1;
-        Arc::new(Guarded { directory, link: self, listed, takes_anyone, verdict: OnceLock::new() })
+        Arc::new(Guarded { directory, link: self, listed, takes_anyone, verdict: PerRuntime::default() })
     }
 }
 
@@ -174,18 +175,18 @@ struct Guarded<D> {
     /// must have its cluster's id first.
     takes_anyone: bool,
     /// With the time at which the stores were first asked.
-    verdict: OnceLock<(watch::Receiver<Verdict>, Instant)>,
+    verdict: PerRuntime<Option<(watch::Receiver<Verdict>, Instant)>>,
 }
 
 impl<D: RegionDirectory> Guarded<D> {
-    /// The first call starts the task: a client may be created outside of a runtime.
+    /// The first call in each runtime starts the task.
     fn verdict(&self) -> (watch::Receiver<Verdict>, Instant) {
         let start = || {
             let (sender, receiver) = watch::channel(None);
             tokio::spawn(keep_asking(self.link.clone(), self.listed, sender));
             (receiver, Instant::now())
         };
-        self.verdict.get_or_init(start).clone()
+        self.verdict.lock().get_or_insert_with(start).clone()
     }
 
     /// Waits only briefly: the caller checks its deadline between lookups.

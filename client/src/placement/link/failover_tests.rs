@@ -101,6 +101,26 @@ async fn cluster() -> (Arc<watch::Sender<State>>, PlacementLink, PlacementLeader
     panic!("no leader is found");
 }
 
+#[test]
+fn the_leader_is_reached_after_the_first_runtime_has_ended_or_become_idle() {
+    let new = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let nodes = tokio::runtime::Runtime::new().unwrap();
+    let (state, ..) = nodes.block_on(cluster());
+    for ends in [true, false] {
+        let link = PlacementLink::new([state.borrow().addresses[0].clone()]);
+        let first = new();
+        first
+            .block_on(link.ask(|leader| async move { leader.client().get_members(GetMembersRequest::default()).await }))
+            .unwrap();
+        let _idle = (!ends).then_some(first);
+        new().block_on(async {
+            let mut leader = link.leader().await.unwrap().client();
+            timeout(TIMEOUT, leader.get_members(GetMembersRequest::default())).await.unwrap().unwrap();
+            assert!(!link.known.lock().refresher.as_ref().unwrap().is_finished());
+        });
+    }
+}
+
 #[tokio::test]
 async fn requests_to_a_frozen_leader_end_with_the_election_and_not_before() {
     let (state, link, frozen) = cluster().await;

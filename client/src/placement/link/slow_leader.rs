@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_percolator::failpoint;
-use nokv_transport::{Dialer, Patience, Recipient};
+use nokv_transport::{Dialer, Patience};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
+use super::leader::Connection;
 use super::{PATIENCE, PlacementLeader, PlacementLink, may_have_moved};
 use crate::failpoints::FORGET_SLOW_LEADER;
 
@@ -59,8 +60,7 @@ impl PlacementLeader {
     }
 
     fn dial_as_slow(&self, dialer: &Dialer) -> Result<Self, Status> {
-        let recipient = Recipient { cluster_id: self.cluster_id, store_id: self.store_id };
-        let connection = Arc::new(dialer.dial(&self.address, WITH_SLOW_LEADER)?.to(recipient));
+        let connection = Connection::dial(dialer, &self.address, self.connection.recipient, WITH_SLOW_LEADER)?;
         Ok(Self { address: self.address.clone(), connection, is_slow: true, ..*self })
     }
 }

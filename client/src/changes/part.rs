@@ -86,7 +86,7 @@ impl Part {
                 Ok(SubscribeResponse { region_error: Some(error), .. }) => Failure::Region(error),
                 Ok(response) => {
                     if budget.is_some() {
-                        client.inner.router.succeeded(&route);
+                        client.succeeded(&route);
                     }
                     self.stream = Some((route, stream));
                     return Ok(Step::Received(response, budget.is_some()));

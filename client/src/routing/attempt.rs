@@ -66,7 +66,7 @@ impl Client {
             }
             Ok(mut response) => match C::take_region_error(&mut response) {
                 None => {
-                    inner.router.succeeded(route);
+                    self.succeeded(route);
                     return Ok(Some(response));
                 }
                 Some(error) => {
@@ -111,6 +111,12 @@ impl Client {
         }
     }
 
+    /// Records that a peer served a request or a subscription.
+    pub(crate) fn succeeded(&self, route: &Route) {
+        self.inner.router.succeeded(route);
+        self.inner.shared.retry_tokens.earn();
+    }
+
     /// Handles a request that received no response. Some errors suggest that another program is listening at the
     /// store's address, so the client reconnects.
     pub(crate) fn rpc_failed(&self, route: &Route, error: RpcError) -> Verdict {
@@ -151,7 +157,7 @@ impl Client {
     /// requests can fail together. The check does not run inside one of them, because the feed's consumer may stop
     /// polling that request.
     fn forget_lost_regions(&self) {
-        let Ok(turn) = self.inner.router.history_lookup.clone().try_lock_owned() else { return };
+        let Ok(turn) = self.inner.router.history_lookup.lock().clone().try_lock_owned() else { return };
         let client = self.with_deadline(self.inner.options.request_timeout);
         tokio::spawn(async move {
             // Ask placement for its list of histories. A new timestamp would also carry the current history id, but a
@@ -294,6 +300,7 @@ impl Client {
             match tokio::time::timeout(timeout, self.inner.oracle.timestamps(count)).await {
                 Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: returned 0".to_owned())),
                 Ok(Ok(timestamp)) => {
+                    self.inner.shared.retry_tokens.earn();
                     if self.accepts(before, timestamp, budget).await? {
                         return Ok(timestamp);
                     }
@@ -327,7 +334,8 @@ mod tests {
             let before = tasks();
             (0..100).for_each(|_| drop(client.region_failed(&route, error.clone(), tried_for)));
             assert_eq!(tasks() - before, lookups);
-            drop(client.inner.router.history_lookup.lock().await);
+            let turn = client.inner.router.history_lookup.lock().clone();
+            drop(turn.lock().await);
         }
     }
 }

@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::retry_tokens::RetryTokens;
 use crate::error::{Error, InvalidInput, Result};
 use crate::refusal::{THIS_CLIENT, rejected_credentials};
 use crate::stats::Counters;
@@ -51,6 +52,8 @@ impl Wait {
 }
 
 const WAITS: usize = Wait::Oracle as usize + 1;
+/// The maximum interval at which an operation checks for a retry token.
+const TOKEN_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The state that all operations of a client share.
 #[derive(Debug)]
@@ -58,6 +61,7 @@ pub(crate) struct Shared {
     /// The source of jitter.
     random: Mutex<StdRng>,
     pub(crate) counters: Counters,
+    pub(crate) retry_tokens: RetryTokens,
     /// An error in the client's configuration, such as an invalid address. If it is set, every operation fails
     /// immediately.
     fault: Option<InvalidInput>,
@@ -66,7 +70,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(seed: u64, fault: Option<InvalidInput>) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        Arc::new(Shared { random, counters: Counters::default(), fault })
+        Arc::new(Shared { random, counters: Counters::default(), retry_tokens: RetryTokens::full(), fault })
     }
 
     /// Returns a random duration between half of `full` and `full`.
@@ -165,7 +169,8 @@ impl Budget {
     }
 
     /// Sleeps before the next attempt, with exponential backoff and jitter. The delay is at least `at_least`, but never
-    /// extends past the deadline.
+    /// extends past the deadline. After repeated failures that suggest overload, the retry also needs one of the
+    /// client's [`RetryTokens`].
     ///
     /// # Errors
     /// [`Error::Unavailable`] at the deadline; [`Error::Refused`] immediately if the last error shows that the cluster
@@ -203,6 +208,14 @@ impl Budget {
         debug!(operation = self.operation, reason = ?wait, ?pause, last = self.last.as_deref(), "retrying");
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
+        }
+        if times > 0 && matches!(wait, Wait::Network | Wait::Busy | Wait::Oracle) {
+            // Operations poll instead of queuing, so that a retry never waits behind all retries of a failed region.
+            let mut full = Duration::from_millis(longest);
+            while !self.remaining().is_zero() && !self.shared.retry_tokens.take() {
+                tokio::time::sleep(self.shared.jitter(full).min(self.remaining())).await;
+                full = TOKEN_PAUSE_MAX.min(2 * full);
+            }
         }
         self.check()
     }

@@ -6,6 +6,7 @@
 //! | `router.rs`, `region_cache.rs`, `store_health.rs` | which peer to ask |
 //! | `attempt.rs`, `call.rs`, `spread.rs` | one request; what all requests share; batches by region |
 //! | `budget.rs`, `pause.rs` | deadline, back-off and unknown outcomes; a pause after a refusal |
+//! | `lookups.rs`, `retry_tokens.rs` | what concurrent operations share: lookups, and a budget of retries |
 //! | `leader_watch.rs` | failover from a leader that hangs |
 //! | `directory.rs`, `topology.rs`, `asking.rs`, `discover.rs` | sources of regions |
 
@@ -16,8 +17,10 @@ pub(crate) mod call;
 pub(crate) mod directory;
 pub(crate) mod discover;
 pub(crate) mod leader_watch;
+mod lookups;
 pub(crate) mod pause;
 pub(crate) mod region_cache;
+mod retry_tokens;
 pub(crate) mod router;
 pub(crate) mod spread;
 pub(crate) mod store_health;

@@ -71,6 +71,14 @@ impl RegionCache {
         contains(&cached.region, key).then_some(cached)
     }
 
+    /// Returns the range between the cached regions that surround the uncached `key`.
+    pub(crate) fn gap(&self, key: &[u8]) -> (Bound<Bytes>, Bound<Bytes>) {
+        let before = self.regions.range::<[u8], _>(up_to(key)).next_back();
+        let behind = self.regions.range::<[u8], _>((Excluded(key), Unbounded)).next();
+        let start = before.map_or(Unbounded, |(_, before)| Included(before.region.end_key.clone()));
+        (start, behind.map_or(Unbounded, |(start, _)| Excluded(start.clone())))
+    }
+
     /// Adds a region, unless it overlaps a newer cached region. Returns true if the region is now in the cache.
     pub(crate) fn insert(&mut self, located: Located) -> bool {
         let region = &located.region;

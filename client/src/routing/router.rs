@@ -2,6 +2,7 @@
 //! the store health, and updates them after each failure. All operations of a client share one router.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::Included;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,15 +18,20 @@ use parking_lot::Mutex;
 use super::budget::{Budget, Wait};
 use super::directory::{Located, RegionDirectory};
 use super::leader_watch::LeaderWatches;
-use super::region_cache::{CachedRegion, PeerFailure, RegionCache};
+use super::lookups::{Lookups, Outcome};
+use super::region_cache::{CachedRegion, PeerFailure, RegionCache, contains};
 use super::store_health::StoreHealth;
 use crate::error::{Error, InvalidInput, Result};
 use crate::options::ReadFrom;
+use crate::per_runtime::PerRuntime;
 use crate::placement::link::PlacementLink;
 use crate::rpc::RpcError;
 
 /// The maximum number of regions that one prefetch request loads.
 const PREFETCHED_REGIONS: i32 = 1_024;
+
+/// The result of a directory lookup.
+type Found<T> = std::result::Result<Option<T>, String>;
 
 /// Destination of one request.
 #[derive(Clone, Debug)]
@@ -82,6 +88,9 @@ pub(crate) struct Router {
     regions: Mutex<RegionCache>,
     health: Mutex<StoreHealth>,
     addresses: Mutex<BTreeMap<u64, Arc<str>>>,
+    /// The lookups in progress. Each result includes the recovery number at which its lookup began.
+    region_lookups: Lookups<Bytes, (u64, Found<CachedRegion>)>,
+    address_lookups: Lookups<u64, (u64, Found<Arc<str>>)>,
     placement: Option<PlacementLink>,
     /// The cluster's recovery number at the time when `regions` and `addresses` were filled. The number rises with each
     /// recovery from lost stores, which makes both caches invalid.
@@ -90,7 +99,7 @@ pub(crate) struct Router {
     emptied: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Held by the task that asks placement whether the cluster has lost data, so that only one such task runs at a
     /// time. The task passes the response to [`Router::forget_before`].
-    pub(super) history_lookup: Arc<tokio::sync::Mutex<()>>,
+    pub(super) history_lookup: PerRuntime<Arc<tokio::sync::Mutex<()>>>,
     /// The round-robin counter for replica reads.
     turn: AtomicUsize,
     pub(crate) watches: LeaderWatches,
@@ -102,11 +111,13 @@ impl Router {
             placement: directory.placement(),
             recovery_number: AtomicU64::new(0),
             emptied: Mutex::default(),
-            history_lookup: Arc::default(),
+            history_lookup: PerRuntime::default(),
             directory,
             regions: Mutex::default(),
             health: Mutex::default(),
             addresses: Mutex::default(),
+            region_lookups: Lookups::default(),
+            address_lookups: Lookups::default(),
             turn: AtomicUsize::new(0),
             watches: LeaderWatches::default(),
         }
@@ -207,7 +218,7 @@ impl Router {
     async fn locate_one(&self, key: &[u8], read_from: ReadFrom, budget: &mut Budget) -> Result<Route> {
         loop {
             budget.check()?;
-            match self.region(key).await {
+            match self.region(key, budget).await {
                 Ok(Some(cached)) => {
                     let mut are_all_unknown = true;
                     for peer in self.in_order(&cached, read_from != ReadFrom::Leader) {
@@ -361,8 +372,37 @@ impl Router {
         number
     }
 
-    /// Returns the region of `key` from the cache or, on a miss, from the directory.
-    async fn region(&self, key: &[u8]) -> std::result::Result<Option<CachedRegion>, String> {
+    /// Returns the region of `key` from the cache or, on a miss, from the directory. All keys in one gap of the cache
+    /// may belong to one region, so a gap has one lookup at a time.
+    async fn region(&self, key: &[u8], budget: &Budget) -> Found<CachedRegion> {
+        loop {
+            let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
+            let gap = {
+                let regions = self.regions.lock();
+                if let Some(cached) = regions.find(key) {
+                    return Ok(Some(cached.clone()));
+                }
+                regions.gap(key)
+            };
+            let look_up = async { (number, self.look_up_region(key).await) };
+            // The futures are boxed so that they do not enlarge operations that find their region in the cache.
+            match Box::pin(self.region_lookups.share(Bytes::copy_from_slice(key), gap, look_up)).await {
+                Outcome::Own((_, found)) | Outcome::Shared((_, found @ Err(_))) => return found,
+                // Another key has no region. Waiting for more such lookups could starve a key that has one.
+                Outcome::Shared((_, Ok(None))) => return Box::pin(self.look_up_region(key)).await,
+                Outcome::Shared((began_at, Ok(Some(cached))))
+                    if began_at >= number && contains(&cached.region, key) =>
+                {
+                    return Ok(Some(cached));
+                }
+                Outcome::Shared(_) if budget.remaining().is_zero() => return Err(budget.last()),
+                Outcome::Shared(_) => {}
+            }
+        }
+    }
+
+    /// Queries the directory, unless another lookup has filled the cache in the meantime.
+    async fn look_up_region(&self, key: &[u8]) -> Found<CachedRegion> {
         let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
         if let Some(cached) = self.regions.lock().find(key) {
             return Ok(Some(cached.clone()));
@@ -391,7 +431,24 @@ impl Router {
         self.addresses.lock().remove(&store_id);
     }
 
-    pub(crate) async fn address(&self, store_id: u64) -> std::result::Result<Option<Arc<str>>, String> {
+    /// Returns a store's address from the cache or, on a miss, from the directory.
+    pub(crate) async fn address(&self, store_id: u64) -> Found<Arc<str>> {
+        loop {
+            if let Some(address) = self.addresses.lock().get(&store_id) {
+                return Ok(Some(address.clone()));
+            }
+            let (number, same) = (self.recovery_number.load(Ordering::Acquire), Included(store_id));
+            let look_up = async { (number, self.look_up_address(store_id).await) };
+            let (Outcome::Own((began_at, found)) | Outcome::Shared((began_at, found))) =
+                Box::pin(self.address_lookups.share(store_id, (same, same), look_up)).await;
+            if began_at >= number {
+                return found;
+            }
+        }
+    }
+
+    /// Queries the directory, unless another lookup has filled the cache in the meantime.
+    async fn look_up_address(&self, store_id: u64) -> Found<Arc<str>> {
         if let Some(address) = self.addresses.lock().get(&store_id) {
             return Ok(Some(address.clone()));
         }

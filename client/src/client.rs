@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nokv_percolator::{Key, Timestamp};
+use nokv_proto::errors::{ErrorCode, tag};
 use nokv_proto::kvrpcpb::DiskFullOpt;
+use nokv_spaces::{IN_USE_END, RESERVED};
 use nokv_transport::tls::Token;
 use tokio::sync::Semaphore;
 
@@ -43,7 +45,8 @@ use crate::txn::own_timestamp::{NewestCommit, OWN_TIMESTAMP_PAUSE};
 
 /// A client of one cluster. Cheap to clone; clones share connections and the region cache.
 ///
-/// Needs a tokio runtime with time (and, for the network, I/O) enabled wherever its methods are called.
+/// Needs a tokio runtime with time (and, for the network, I/O) enabled wherever its methods are called. Several
+/// runtimes can use one client, in turn or concurrently; each runtime opens its own connections.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
@@ -60,6 +63,8 @@ pub struct Client {
     pub(crate) on_full_disk: DiskFullOpt,
     /// The start of the export that this client reads for, or zero if there is no export.
     pub(crate) export_ts: Timestamp,
+    /// True if the keys of spaces and gateways may be deleted directly.
+    pub(crate) deletes_reserved: bool,
     pub(crate) read_limit: Option<&'static dyn ReadLimit>,
     pub(crate) pin: Option<HistoryPin>,
 }
@@ -127,6 +132,7 @@ impl Client {
             on_full_disk: DiskFullOpt::NotAllowedOnFull,
             patience: 1,
             export_ts: Timestamp::ZERO,
+            deletes_reserved: false,
             read_limit: None,
             pin: None,
             inner: Arc::new(inner),
@@ -157,6 +163,13 @@ impl Client {
     #[must_use]
     pub fn with_disk_reserve(&self) -> Self {
         Client { on_full_disk: DiskFullOpt::AllowedOnAlmostFull, ..self.clone() }
+    }
+
+    /// Returns a clone that may delete the keys in which spaces and gateways store their data. Other clients reject
+    /// such a deletion, because a scan without an end key returns these keys too.
+    #[must_use]
+    pub fn with_reserved_keys(&self) -> Self {
+        Client { deletes_reserved: true, ..self.clone() }
     }
 
     /// Returns a clone for an export that begins at `now`. Its scans fail with `snapshot_too_old` where a range
@@ -353,6 +366,17 @@ impl Client {
             return Err(InvalidInput::KeyTooLong { bytes: key.len(), bytes_max }.into());
         }
         Ok(())
+    }
+
+    /// # Errors
+    /// [`Error::Refused`] if a space or a gateway may be using the key: see [`Client::with_reserved_keys`].
+    pub(crate) fn check_deletion(&self, key: &[u8]) -> Result<()> {
+        if self.deletes_reserved || !(RESERVED..IN_USE_END).contains(&key) {
+            return Ok(());
+        }
+        let text = "cannot delete a key that begins with the bytes ff 4e 4b, which are reserved for spaces and \
+                    gateways; limit the scan with ScanRange::without_reserved, or use Client::with_reserved_keys";
+        Err(Error::Refused { address: THIS_CLIENT.to_owned(), reason: tag(ErrorCode::InvalidInput, text) })
     }
 
     /// # Errors

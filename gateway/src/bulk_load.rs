@@ -45,7 +45,7 @@ impl BulkLoad {
     pub async fn begin(client: Client, bucket: Option<(&str, &str)>) -> Result<Self, LoadError> {
         let Some((account, bucket)) = bucket else { return Ok(Self(Loader::new(client, Area::Plain))) };
         let name = BucketName::new(account, bucket).map_err(LoadError::before_writing)?;
-        Ok(Self(Loader::new(client.clone(), Area::Bucket(existing(&client, &name, NO_BUCKET).await?))))
+        Ok(Self(Loader::new(client.with_reserved_keys(), Area::Bucket(existing(&client, &name, NO_BUCKET).await?))))
     }
 
     /// Begins a load into the space with this name.
@@ -54,7 +54,7 @@ impl BulkLoad {
     /// If the space does not exist or cannot be read.
     pub async fn begin_in_space(client: Client, space: &str) -> Result<Self, LoadError> {
         let space = existing(&client, &BucketName::of_space(space), "space not found: create it first").await?;
-        Ok(Self(Loader::new(client, Area::Bucket(space))))
+        Ok(Self(Loader::new(client.with_reserved_keys(), Area::Bucket(space))))
     }
 
     /// Adds a record, and waits if too many are in flight. False if the load has failed: [`Self::end`] has the error.

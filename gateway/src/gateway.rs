@@ -32,7 +32,7 @@ impl Gateway {
     /// A gateway to the cluster of `client`.
     pub fn new(client: Client, log: Logger) -> Self {
         // Sweeps and index builds wait for one deadline to outlast the commits in flight, so it must not grow by size.
-        let client = client.with_deadline(client.deadline()).with_read_limit(&Reads);
+        let client = client.with_deadline(client.deadline()).with_read_limit(&Reads).with_reserved_keys();
         let limits = Arc::new(Limits::new(LimitOptions::default()));
         Self {
             client,

@@ -51,6 +51,7 @@ impl KeySet {
     }
 
     async fn named(client: Client, name: &BucketName) -> Result<Option<Self>> {
+        let client = client.with_reserved_keys();
         let bucket = read_record(&client, name).await.map_err(for_client)?;
         Ok(bucket.map(|bucket| Self { client, source: Source::Area(Area::Bucket(bucket.into())) }))
     }

@@ -45,7 +45,7 @@ impl Site {
 
     /// Like [`Site::connect`], over your own connection to placement.
     pub fn new(name: &str, client: Client, control: Arc<dyn Control>) -> Self {
-        let window = Arc::new(Window::new());
+        let (client, window) = (client.with_reserved_keys(), Arc::new(Window::new()));
         Site { name: name.into(), client, control, options: Options::default(), window, has_changed: Arc::default() }
     }
 

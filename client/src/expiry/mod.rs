@@ -96,7 +96,7 @@ pub async fn sweep<R: Remover>(
     if spaces.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let client = client.in_one_history().with_isolation(Isolation::Snapshot);
+    let client = client.in_one_history().with_reserved_keys().with_isolation(Isolation::Snapshot);
     // Pins the history first, so that nothing is stored under the generation of another.
     client.timestamp().await?;
     let generation = if client.is_standby() { 0 } else { client.lineage().await?.generation() };

@@ -41,9 +41,9 @@ use crate::refusal::{Refusal, THIS_CLIENT};
 use crate::txn::mutation::Mutation;
 use crate::txn::transaction::Transaction;
 
-/// Time for which a handle is used before it looks again whether its space is still there. Whoever drops one has all
-/// that was written to it meanwhile removed as well.
-const TRUSTED: Duration = Duration::from_secs(5);
+/// How long a handle is used after it has read its space's record. A drop waits this long, so that no operation that
+/// begins after the drop has returned can succeed.
+const TRUSTED: Duration = Duration::from_secs(1);
 
 /// An entry's value and its remaining time to live; `None` if it does not expire.
 pub type WithTtl = (Bytes, Option<Duration>);
@@ -73,16 +73,16 @@ impl Client {
         records.into_iter().map(name).collect()
     }
 
-    /// Drops a space and all its entries, and returns whether it existed. The name can be reused immediately; other
-    /// handles get [`Refusal::SpaceDropped`] within five seconds. Returns when the data is deleted; if that is
-    /// interrupted, [`Client::sweep_spaces`] finishes it.
+    /// Drops a space and all its entries, and returns whether it existed. Takes at least a second. Afterwards, all
+    /// handles return [`Refusal::SpaceDropped`], and the name can be reused. Returns when the data is deleted; if that
+    /// is interrupted, [`Client::sweep_spaces`] finishes it.
     ///
     /// # Errors
     /// As [`Client::space`].
     pub async fn drop_space(&self, name: impl AsRef<str>) -> Result<bool> {
         let name: Arc<str> = name.as_ref().into();
         let key = self.key_of_name(&name)?;
-        let client = self.in_one_history();
+        let client = self.in_one_history().with_reserved_keys();
         let dropped = client.run(|transaction, _attempt| {
             let (name, key) = (name.clone(), key.clone());
             Box::pin(async move {
@@ -98,10 +98,12 @@ impl Client {
             })
         });
         let Some(dropped) = dropped.await? else { return Ok(false) };
+        let noticed = Instant::now() + TRUSTED;
         client.anchor_pin().await?;
         if let [entries, _replicators_records] = dropped.as_slice() {
             self.two_way_job(&name, entries.space).end().await;
         }
+        tokio::time::sleep_until(noticed).await;
         for part in &dropped {
             client.remove_dropped(part).await?;
         }
@@ -212,7 +214,7 @@ impl Space {
         let deleted = self.run(|client| async move {
             match self.tombstone() {
                 Some(tombstone) => client.put(whole_key, tombstone).await,
-                None => client.delete(whole_key).await,
+                None => client.with_reserved_keys().delete(whole_key).await,
             }
         });
         deleted.await
@@ -287,7 +289,7 @@ impl Space {
         Arc::ptr_eq(&self.client.inner, &user.inner) || user.is_in_cluster_of(pin)
     }
 
-    /// Refuses if the space was dropped or lost, which is looked up every few seconds and in every new history.
+    /// Refuses if the space was dropped or lost, which is looked up every second and in every new history.
     pub(crate) async fn check(&self) -> Result<()> {
         self.check_with(&self.client).await
     }

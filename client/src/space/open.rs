@@ -78,18 +78,20 @@ impl Client {
     /// As [`Client::space`].
     pub async fn existing_space(&self, name: impl AsRef<str>) -> Result<Option<Space>> {
         let name = name.as_ref();
-        let client = self.in_one_history();
+        let (began, client) = (Instant::now(), self.in_one_history());
         let record = client.get_anchored(self.key_of_name(name)?).await?;
-        record.map(|record| self.opened(name, &record, client.history_pin(), &SpaceOptions::default())).transpose()
+        record
+            .map(|record| self.opened(name, &record, (began, client.history_pin()), &SpaceOptions::default()))
+            .transpose()
     }
 
     /// Opens a space, or creates it with the options that are `wanted`. One that exists must have those that are set.
     pub(crate) async fn open_space(&self, name: &str, wanted: &SpaceOptions) -> Result<Space> {
         let key = self.key_of_name(name)?;
         wanted.sharding.iter().try_for_each(Sharding::check).map_err(|error| invalid(name, &error))?;
-        let client = self.in_one_history();
+        let (began, client) = (Instant::now(), self.in_one_history());
         if let Some(record) = client.get_anchored(key.clone()).await? {
-            return self.opened(name, &record, client.history_pin(), wanted);
+            return self.opened(name, &record, (began, client.history_pin()), wanted);
         }
         if wanted.is_two_way {
             self.require_with_placement(Feature::TwoWay).await?;
@@ -102,7 +104,7 @@ impl Client {
         if wanted.sharding.is_some() {
             self.spread_space(&key).await;
         }
-        self.opened(name, &record, client.history_pin(), wanted)
+        self.opened(name, &record, (began, client.history_pin()), wanted)
     }
 
     /// Checks that the cluster version allows sharded spaces. A cluster without placement has no version to check.
@@ -132,7 +134,8 @@ impl Client {
         created.await
     }
 
-    fn opened(&self, name: &str, record: &Bytes, pin: HistoryPin, wanted: &SpaceOptions) -> Result<Space> {
+    /// `seen` has a time before `record` was read, and the history in which it was read.
+    fn opened(&self, name: &str, record: &Bytes, seen: (Instant, HistoryPin), wanted: &SpaceOptions) -> Result<Space> {
         let (space, stored) = decode(name, record)?;
         if let Some(wanted) = &wanted.sharding {
             wanted.check_same(stored.sharding.as_ref()).map_err(|error| invalid(name, &error))?;
@@ -152,7 +155,7 @@ impl Client {
             layout,
             is_two_way,
             opened_as: Bytes::copy_from_slice(record),
-            seen: Arc::new(Mutex::new((Instant::now(), pin))),
+            seen: Arc::new(Mutex::new(seen)),
         })
     }
 }

@@ -32,7 +32,7 @@ impl Client {
     /// As [`Client::run`]. Entries that were deleted before the error stay deleted.
     pub async fn sweep_spaces(&self) -> Result<u64> {
         let (start, end) = Directory::ACCOUNTS.names();
-        let client = self.in_one_history();
+        let client = self.in_one_history().with_reserved_keys();
         let accounts = client.scan(ScanRange { start, end }, usize::MAX).await?;
         let accounts = accounts.iter().filter_map(|(_, record)| Directory::ACCOUNTS.space(record).ok());
         let parts: Vec<_> = accounts.map(|part| AccountId(part.id.0)).chain([AccountId::NONE]).collect();

@@ -18,6 +18,7 @@ use crate::read::snapshot::Snapshot;
 use crate::refusal::Refusal;
 use crate::space::merge::{Merge, Reader};
 use crate::space::{Space, WithTtl, of_other_cluster, read, understood};
+use crate::txn::mutation::Mutation;
 use crate::txn::transaction::Transaction;
 
 /// Most entries that a page has beyond the limit of its scan.
@@ -224,7 +225,7 @@ impl SpaceTransaction<'_> {
         let whole_key = self.key_to_write(key.as_ref())?;
         match self.space.tombstone() {
             Some(tombstone) => self.transaction.put(whole_key, tombstone),
-            None => self.transaction.delete(whole_key),
+            None => self.transaction.buffer(Mutation::delete(whole_key)),
         }
     }
 
@@ -372,6 +373,9 @@ async fn merged_entries(
 
 /// The stored pairs of the user's keys in `span`, in the order of those keys.
 fn stored_pairs(space: &Space, snapshot: Snapshot, span: Span) -> Result<BoxStream<'static, Result<Pair>>> {
+    if span.is_empty() {
+        return Ok(stream::empty().boxed());
+    }
     if let Some(range) = single_range(space, &span.start, &span.end) {
         return Ok(snapshot.scan_stream(range).boxed());
     }

@@ -24,7 +24,7 @@ impl Client {
     /// Removes `key`, if it exists, in its own transaction.
     ///
     /// # Errors
-    /// As [`Client::put`].
+    /// As [`Client::put`]; [`Error::Refused`] for a reserved key: see [`Client::with_reserved_keys`].
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<Timestamp> {
         self.write("delete", Mutation::delete(key)).await
     }

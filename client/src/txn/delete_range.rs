@@ -22,7 +22,7 @@ impl Client {
     pub async fn delete_range(&self, range: impl Into<ScanRange>) -> Result<u64> {
         let range = range.into();
         range.check()?;
-        let (client, mut removed, mut last) = (self.without_standby_wait(), 0, Timestamp::ZERO);
+        let (client, mut removed, mut last) = (self.without_standby_wait().with_reserved_keys(), 0, Timestamp::ZERO);
         for part in range.without_reserved() {
             removed += client.delete_pages(part, &mut last).await?;
         }

@@ -206,8 +206,9 @@ impl Transaction {
     /// Removes `key` at commit.
     ///
     /// # Errors
-    /// As [`Transaction::put`].
+    /// As [`Transaction::put`]; [`Error::Refused`] for a reserved key: see [`Client::with_reserved_keys`].
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<()> {
+        self.client.check_deletion(key.as_ref())?;
         self.buffer(Mutation::delete(key))
     }
 
@@ -279,6 +280,8 @@ impl Transaction {
         if let (None, Some(space)) = (&self.client.pin, self.spaces.values().next_back()) {
             self.client = self.client.pinned(&space.pin());
         }
+        // The deletions were checked when they were buffered, and may include entries of spaces.
+        self.client.deletes_reserved = true;
         let reads = self.take_reads()?.map(Arc::new);
         let mutations = mutations_of(*self.writes);
         if let Some(held) = self.held.take() {
@@ -317,7 +320,7 @@ impl Transaction {
         Ok(())
     }
 
-    fn buffer(&mut self, mutation: Mutation) -> Result<()> {
+    pub(crate) fn buffer(&mut self, mutation: Mutation) -> Result<()> {
         match &mutation.write {
             Write::Put(value) => self.client.check_pair(&mutation.key, value)?,
             Write::Delete | Write::Lock => self.client.check_key(&mutation.key)?,

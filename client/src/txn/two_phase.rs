@@ -162,7 +162,8 @@ impl Client {
         for mutation in mutations {
             match &mutation.write {
                 Write::Put(value) => self.check_pair(&mutation.key, value)?,
-                Write::Delete | Write::Lock => self.check_key(&mutation.key)?,
+                Write::Delete => self.check_key(&mutation.key).and_then(|()| self.check_deletion(&mutation.key))?,
+                Write::Lock => self.check_key(&mutation.key)?,
             }
             if mutation.write != Write::Lock || !by_key.contains_key(&mutation.key) {
                 by_key.insert(mutation.key.clone(), mutation);

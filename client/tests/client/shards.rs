@@ -370,7 +370,6 @@ async fn a_space_is_used_with_its_own_sharding_or_not_at_all() {
     let (start, end) = space.layout().space.prefix_range(&[]);
     assert_eq!(client.scan(ScanRange { start, end }, 9).await.unwrap(), []);
     client.sharded_space("own", Sharding::tag()).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(space.put("a2", "").await.unwrap_err().code(), ErrorCode::SpaceDropped);
 }
 

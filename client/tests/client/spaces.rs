@@ -186,8 +186,8 @@ async fn a_dropped_space_is_gone_for_other_clients_too() {
     assert_eq!(client.spaces().await.unwrap(), [""; 0]);
     let new = client.space("cache").await.unwrap();
     new.put("key", "2").await.unwrap();
-    sleep(Duration::from_secs(5)).await;
     let dropped = Some(Refusal::SpaceDropped { name: "cache".to_owned() });
+    assert_eq!(old.put("key", "lost").await.unwrap_err().refusal(), dropped);
     assert_eq!(others.get("key").await.unwrap_err().refusal(), dropped);
     assert_eq!(others.put("key", "lost").await.unwrap_err().refusal(), dropped);
     assert_eq!(others.iter().next().await.unwrap().unwrap_err().refusal(), dropped);
@@ -260,6 +260,27 @@ fn spaces_work_without_a_runtime() {
     assert_eq!((client.spaces().unwrap(), client.drop_space("space")), (vec!["space".to_owned()], Ok(true)));
     assert_eq!(client.sweep_spaces(), Ok(0));
     client.drain();
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleting_the_results_of_a_scan_spares_spaces() {
+    let client = Cluster::new().client();
+    let users = client.space("users").await.unwrap();
+    users.put("alice", "1").await.unwrap();
+    let found = client.scan(nokv_client::ScanRange::new("tmp/", ""), usize::MAX).await.unwrap();
+    assert!(found.len() > 1);
+    for (key, _) in found {
+        let errors = [
+            client.delete(&key).await.unwrap_err(),
+            client.begin().await.unwrap().delete(&key).unwrap_err(),
+            client.write_together(vec![nokv_client::Mutation::delete(&key)]).await.unwrap_err(),
+        ];
+        assert_eq!(errors.map(|error| error.code()), [nokv_client::ErrorCode::InvalidInput; 3]);
+    }
+    assert_eq!(all(users.iter()).await, ["alice=1"]);
+    client.delete(b"\xffNK\xf0").await.expect("no space uses this key");
+    client.with_reserved_keys().delete(users.layout().space.key(b"alice")).await.unwrap();
+    assert_eq!(users.get("alice").await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -368,7 +389,7 @@ async fn a_serializable_transaction_notices_a_drop_before_the_entries_are_delete
     assert_eq!(getting.space(&space).get("key").await.unwrap().unwrap(), "1");
     assert_eq!(shown(&scanning.space(&space).scan::<&str>(.., 9).await.unwrap()), ["key=1"]);
     // The first step of a drop.
-    client.delete(nokv_spaces::Directory::SPACES.key("cache")).await.unwrap();
+    client.with_reserved_keys().delete(nokv_spaces::Directory::SPACES.key("cache")).await.unwrap();
     for (mut transaction, copy) in [(getting, "one"), (scanning, "other")] {
         transaction.put(copy, "1").unwrap();
         assert!(matches!(transaction.commit().await, Err(Error::Aborted { .. })), "{copy}");
@@ -416,7 +437,7 @@ async fn new_and_old_space_after_a_lost_counter() -> (Vec<String>, Vec<String>) 
     let empty = client.space("empty").await.unwrap();
     client.space("salaries").await.unwrap().put("ann", "9000").await.unwrap();
     for lost in [Directory::last_id_key(AccountId::NONE), Directory::SPACES.key("salaries")] {
-        client.delete(lost).await.unwrap();
+        client.with_reserved_keys().delete(lost).await.unwrap();
     }
     let scratch = client.space("scratch").await.unwrap();
     scratch.put("own", "1").await.unwrap();

@@ -43,7 +43,7 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 /// All services, over a client.
 pub fn services(client: Client) -> Routes {
-    let backend = Backend::new(client.with_read_limit(&Reads));
+    let backend = Backend::new(client.with_read_limit(&Reads).with_reserved_keys());
     let kv = KvServer::new(KvService(backend.clone())).max_decoding_message_size(REQUEST_BYTES_MAX);
     let transactions = TransactionsServer::new(TransactionsService(backend.clone()));
     let routes = Routes::new(kv)

@@ -118,7 +118,7 @@ async fn run(mut random: u64, rounds: u64) -> Result<(), String> {
     let (dir, random, spaces) = (TempDir::new().unwrap(), &mut random, [SPACE, DATABASE.space()]);
     let mut node = Node::start(dir.path(), FLAGS);
     for round in 0..rounds {
-        let (client, sweeper) = (node.client(), connect(&node));
+        let (client, sweeper) = (node.client().with_reserved_keys(), connect(&node));
         let writer = async {
             for _ in 0..if round == 0 { NAMES } else { 6 } {
                 write(&client, below(random, NAMES), random).await;

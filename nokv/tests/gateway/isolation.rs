@@ -214,6 +214,7 @@ fn reads_leave_no_record() {
     redis.run("SET setting 1");
     client.put("plain", "1").unwrap();
     // A lock record on one of these keys would be a write conflict for this transaction.
+    let client = Client::over(client.client().with_reserved_keys()).unwrap();
     let mut earlier = client.begin().unwrap();
     earlier.delete(entry(&client, "setting")).unwrap();
     earlier.delete("plain").unwrap();

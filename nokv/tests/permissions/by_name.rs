@@ -143,7 +143,7 @@ async fn a_grant_does_not_meet_the_ids_of_another_cluster() {
 async fn divergence(seed: u64) -> Option<String> {
     const PERMISSIONS: [&str; 2] = ["read", "write"];
     let (cluster, mut random) = (guarded(&[]), StdRng::seed_from_u64(seed));
-    let [ann, bob] = ["ann", "bob"].map(|user| cluster.client(user));
+    let [ann, bob] = ["ann", "bob"].map(|user| cluster.client(user).with_reserved_keys());
     let mut model: BTreeMap<&str, [bool; 2]> = BTreeMap::new();
     for step in 0..60 {
         let name = ["s", "s0", "t"][random.random_range(0..3)];

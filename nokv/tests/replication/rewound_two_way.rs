@@ -159,7 +159,7 @@ async fn a_deleted_key_waits_for_the_operator_if_neither_site_has_a_receipt() {
     // As release 0.3 leaves them.
     for site in [&east, &west] {
         let records = Records::of(site.client.space("carts").await.unwrap().layout().space);
-        site.client.delete(records.receipt_key()).await.unwrap();
+        site.client.with_reserved_keys().delete(records.receipt_key()).await.unwrap();
     }
     let refusal = TwoWay::new("carts", east.client.clone(), west.client.clone()).repair().await.unwrap_err();
     assert!(refusal.to_string().contains("deleted keys"), "{refusal}");

@@ -98,8 +98,10 @@ pub struct TwoWay {
 impl TwoWay {
     /// The space `name` in two clusters. Conflicts are settled by last write wins.
     pub fn new(name: impl Into<String>, first: Client, second: Client) -> Self {
-        let clusters = [("the first cluster", first), ("the second cluster", second)]
-            .map(|(name, client)| Cluster { name: name.into(), client: client.with_isolation(Isolation::Snapshot) });
+        let clusters = [("the first cluster", first), ("the second cluster", second)].map(|(name, client)| Cluster {
+            name: name.into(),
+            client: client.with_isolation(Isolation::Snapshot).with_reserved_keys(),
+        });
         Self { name: name.into(), clusters, merge: None, sweep_interval: SWEEP_INTERVAL }
     }
 

@@ -178,6 +178,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// As [`Collection::step`].
     pub(crate) fn collect_all(&self) -> Result<()> {
+        self.check_process()?;
         let safe_point = {
             // A step of a sweep holds the safe point back.
             let _upkeep = self.upkeep.lock();

@@ -88,6 +88,7 @@ impl<E: Engine> Store<E> {
         writes: impl IntoIterator<Item = (Key, Write)>,
         durability: Durability,
     ) -> Result<Timestamp> {
+        self.check_process()?;
         let mutations: Vec<Mutation> = writes.into_iter().map(|(key, write)| mutation(key, write)).collect();
         let committed = self.write_in_turn(read, mutations, durability).and_then(|(committed_at, number)| {
             if durability == Durability::Sync {

@@ -29,6 +29,7 @@ impl Db {
     /// # Errors
     /// [`Error::ReadOnly`], [`Error::Disk`]; damaged data.
     pub fn compact<K: AsRef<[u8]>>(&self, bounds: impl RangeBounds<K>) -> Result<()> {
+        self.store().check_process()?;
         if self.store().committer.lock().refusal == Some(Error::ReadOnly) {
             return Err(Error::ReadOnly);
         }

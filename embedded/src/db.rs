@@ -53,6 +53,7 @@ impl Db {
     /// [`Error::Open`] if the destination already exists; [`Error::ReadOnly`], because the copy would lack data that is
     /// only in the log; [`Error::Disk`]. This store remains usable.
     pub fn checkpoint(&self, directory: impl AsRef<Path>) -> Result<()> {
+        self.store().check_process()?;
         if self.store().committer.lock().refusal == Some(Error::ReadOnly) {
             return Err(Error::ReadOnly);
         }
@@ -193,6 +194,10 @@ impl<E: Engine> Db<E> {
     /// [`Error::Disk`].
     pub fn persist(&self) -> Result<()> {
         let store = self.store();
+        // Without unsynced commits this writes nothing, so a transaction that has only read can end in any process.
+        if store.syncs.has_unsynced() {
+            store.check_process()?;
+        }
         store.syncs.sync_all(&store.engine)
     }
 
@@ -235,6 +240,7 @@ impl<E: Engine> Db<E> {
 
 impl<E: Engine> Owner<E> {
     fn close(&self) -> Result<()> {
+        self.store.check_process()?;
         self.keeper.stop();
         self.store.close()
     }
@@ -242,7 +248,36 @@ impl<E: Engine> Owner<E> {
 
 impl<E: Engine> Drop for Owner<E> {
     fn drop(&mut self) {
-        // Whoever wants to know has called `close`.
-        let _ = self.close();
+        // Whoever wants to know of another error has called `close`.
+        if self.close() == Err(Error::Forked) {
+            // Dropping these would write to the parent's files, and join threads that this process does not have.
+            std::mem::forget((Arc::clone(&self.store), std::mem::take(&mut self.keeper)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A real fork would also copy the file locks of concurrent tests, so this test changes the recorded id instead.
+    #[test]
+    fn a_forked_child_writes_nothing_and_leaves_the_engine_open() {
+        let engine = MemoryEngine::new();
+        let options = Options { durability: crate::Durability::Buffered, ..Options::default() };
+        let mut db = Db::unkept_with(engine.clone(), options).unwrap();
+        db.put("before", "1").unwrap();
+        Arc::get_mut(&mut Arc::get_mut(&mut db.owner).unwrap().store).unwrap().process_id += 1;
+        let (store, unsynced) = (Arc::downgrade(&db.owner.store), engine.unsynced_batches());
+        assert!(unsynced > 0);
+
+        assert_eq!(db.put("after", "1"), Err(Error::Forked));
+        assert_eq!(db.update(|txn| txn.delete("before")), Err(Error::Forked));
+        assert_eq!(db.persist(), Err(Error::Forked));
+        assert_eq!(db.collect_garbage(), Err(Error::Forked));
+        assert_eq!(db.sweep_spaces(), Err(Error::Forked));
+        assert_eq!(db.close(), Err(Error::Forked));
+        assert_eq!(engine.unsynced_batches(), unsynced);
+        assert!(store.upgrade().is_some(), "the engine must not be dropped");
     }
 }

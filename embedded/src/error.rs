@@ -132,6 +132,9 @@ pub enum Error {
     /// The store was closed. Open it again to write.
     #[error("the store is closed; reopen it to write")]
     Closed,
+    /// The handle was inherited through `fork`. Nothing was written. Open the store after the fork.
+    #[error("the store was opened by another process and cannot be written after a fork; open it after the fork")]
+    Forked,
 }
 
 /// An I/O error with the advice that fits its cause.

@@ -29,6 +29,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// As [`Store::commit`], but for a conflict.
     pub(crate) fn load(&self, writes: Vec<(Key, Write)>) -> Result<Option<Vec<(Key, Write)>>> {
+        self.check_process()?;
         let (Some((first, _)), Some((last, _))) = (writes.first(), writes.last()) else { return Ok(None) };
         let first = first.clone();
         let end = last.behind_versions();

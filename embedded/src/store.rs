@@ -50,6 +50,8 @@ pub(crate) struct Store<E: Engine> {
     pub(crate) published: AtomicU64,
     /// True if the last process may have left something to collect.
     pub(crate) may_have_garbage: bool,
+    /// The process that opened the store.
+    pub(crate) process_id: u32,
 }
 
 impl<E: Engine> Store<E> {
@@ -107,7 +109,17 @@ impl<E: Engine> Store<E> {
             published: AtomicU64::new(opened_at.0),
             // After an orderly end the bound is the millisecond behind the last commit.
             may_have_garbage: safe_point.physical_ms() + 1 < record.bound_ms,
+            process_id: std::process::id(),
         })
+    }
+
+    /// Rejects a write in a forked child. The child shares the parent's files, but has none of its threads, and its
+    /// copy of a mutex may be locked for ever. So call this before taking any lock.
+    ///
+    /// # Errors
+    /// [`Error::Forked`].
+    pub(crate) fn check_process(&self) -> Result<()> {
+        if std::process::id() == self.process_id { Ok(()) } else { Err(Error::Forked) }
     }
 
     /// The newest moment that can be read.

@@ -209,6 +209,7 @@ impl<E: Engine> Db<E> {
     /// # Errors
     /// As [`Db::put`].
     pub fn sweep_spaces(&self) -> Result<u64> {
+        self.store().check_process()?;
         let mut pass = Pass::begin(self.store())?;
         while pass.step(self.store())? {}
         Ok(pass.removed)

@@ -8,6 +8,9 @@ use nokv_engine::{Engine, RocksEngine, RocksOptions};
 
 use crate::{Db, Error, Result};
 
+/// The shortest interval of background work. A shorter one would keep an idle store's thread busy.
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+
 /// When a commit returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
@@ -113,9 +116,9 @@ impl Builder {
         self
     }
 
-    /// Interval at which commits with [`Durability::Buffered`] are synced to disk. Default 1 s.
+    /// Interval at which commits with [`Durability::Buffered`] are synced to disk. Default 1 s, at least 10 ms.
     pub fn sync_interval(mut self, interval: Duration) -> Self {
-        self.options.sync_interval = interval;
+        self.options.sync_interval = interval.max(INTERVAL_MIN);
         self
     }
 
@@ -126,9 +129,9 @@ impl Builder {
     }
 
     /// Interval at which expired entries of spaces are deleted, if there may be any. They are invisible in the
-    /// meantime. Default 1 min.
+    /// meantime. Default 1 min, at least 10 ms.
     pub fn sweep_interval(mut self, interval: Duration) -> Self {
-        self.options.sweep_interval = interval;
+        self.options.sweep_interval = interval.max(INTERVAL_MIN);
         self
     }
 
@@ -225,5 +228,16 @@ impl Builder {
             }
             other => other,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zero_intervals_still_let_the_background_thread_sleep() {
+        let options = Db::builder("").sync_interval(Duration::ZERO).sweep_interval(Duration::ZERO).options;
+        assert_eq!((options.sync_interval, options.sweep_interval), (INTERVAL_MIN, INTERVAL_MIN));
     }
 }

@@ -84,6 +84,7 @@ mod recent_commits;
 mod run;
 mod salvage;
 mod savepoint;
+mod set;
 mod shards;
 mod snapshot;
 mod space;

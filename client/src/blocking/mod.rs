@@ -6,15 +6,14 @@
 //!
 //! ```no_run
 //! use nokv_client::blocking::Client;
-//! use nokv_client::{Error, Options};
 //!
-//! # fn main() -> Result<(), Error> {
-//! let client = Client::connect_to_cluster(["127.0.0.1:20160".to_owned()], Options::default())?;
-//! client.put("apple", "1")?;
-//! let visits = client.run(|transaction, _attempt| {
-//!     let visits = transaction.get("visits")?.map_or(0, |value| value.len()) + 1;
-//!     transaction.put("visits", vec![b'|'; visits])?;
-//!     Ok::<_, Error>(visits)
+//! # fn main() -> nokv_client::Result<()> {
+//! let client = Client::open(["127.0.0.1:20160"])?;
+//! client.set("apple", "1")?;
+//! let visits = client.update(|txn| {
+//!     let visits = txn.get("visits")?.map_or(0, |value| value.len()) + 1;
+//!     txn.set("visits", "|".repeat(visits))?;
+//!     Ok(visits)
 //! })?;
 //! client.drain();
 //! # Ok(())
@@ -78,7 +77,7 @@ impl Client {
         Client::over(crate::Client::connect_to_cluster(addresses, options))
     }
 
-    /// Wraps an asynchronous `client` that has not been used yet.
+    /// Wraps an asynchronous `client`.
     ///
     /// # Errors
     /// As [`Client::connect_to_cluster`].
@@ -194,6 +193,46 @@ impl Client {
         work: impl FnMut(&mut Transaction, u32) -> Result<T, E>,
     ) -> Result<T, E> {
         self.run_each(Client::begin_pessimistic, work)
+    }
+
+    /// See [`crate::Client::transact`].
+    ///
+    /// # Errors
+    /// As [`crate::Client::transact`].
+    pub fn transact<T, E: From<Error>>(&self, work: impl FnMut(&mut Transaction) -> Result<T, E>) -> Result<T, E> {
+        self.transact_each(Client::begin, work)
+    }
+
+    /// See [`crate::Client::transact_pessimistic`].
+    ///
+    /// # Errors
+    /// As [`crate::Client::transact`].
+    pub fn transact_pessimistic<T, E: From<Error>>(
+        &self,
+        work: impl FnMut(&mut Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.transact_each(Client::begin_pessimistic, work)
+    }
+
+    fn transact_each<T, E: From<Error>>(
+        &self,
+        begin: fn(&Self) -> Result<Transaction>,
+        mut work: impl FnMut(&mut Transaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut retry = ConflictRetry::new(&self.client);
+        loop {
+            let mut transaction = begin(self)?;
+            let error = match work(&mut transaction) {
+                Ok(value) => match transaction.commit() {
+                    Ok(_) => return Ok(value),
+                    Err(error) => error,
+                },
+                Err(error) => transaction.into_abort().ok_or(error)?,
+            };
+            if !self.block_on(retry.may_run_again(&error)) {
+                return Err(error.into());
+            }
+        }
     }
 
     fn run_each<T, E: TransactionError>(

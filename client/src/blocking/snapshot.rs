@@ -52,8 +52,13 @@ impl Snapshot {
         self.client.block_on(self.snapshot.scan_reverse(range, limit))
     }
 
-    /// Iterates over the pairs of `range`, in key order.
+    /// Iterates over the pairs of `range`, in key order. As in `nokv-embedded`, a range that ends before it starts is
+    /// empty.
     pub fn range(&self, range: impl Into<ScanRange>) -> Range {
+        let mut range = range.into();
+        if range.ends_at(&range.start) {
+            range.end = range.start.clone();
+        }
         Range { pairs: self.snapshot.scan_stream(range), client: self.client.clone() }
     }
 }

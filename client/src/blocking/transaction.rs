@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nokv_percolator::Timestamp;
 
 use super::Client;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::read::scan::{Pair, ScanRange};
 use crate::txn::isolation::Isolation;
 
@@ -119,6 +119,12 @@ impl Transaction {
 
     /// Rolls the transaction back. Equivalent to dropping it.
     pub fn rollback(self) {}
+
+    /// See [`crate::Transaction::into_abort`].
+    pub(super) fn into_abort(mut self) -> Option<Error> {
+        let _entered = self.client.runtime.enter();
+        self.transaction.take()?.into_abort()
+    }
 }
 
 impl Drop for Transaction {

@@ -1,13 +1,13 @@
 //! Reading a range of keys in order at a timestamp, region by region and page by page.
 //! Locked keys do not stop the keys before them from being used.
 
-use std::ops::{Range, RangeFrom, RangeFull, RangeInclusive, RangeTo};
+use std::ops::{Bound, Range, RangeBounds, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive};
 
 use bytes::Bytes;
-use nokv_percolator::{Key, Timestamp};
+use nokv_percolator::{Key, Span, Timestamp};
 use nokv_proto::kvrpcpb;
 use nokv_proto::metapb::Region;
-use nokv_spaces::{RESERVED, RESERVED_END};
+use nokv_spaces::{RESERVED, RESERVED_END, span_of};
 
 use crate::client::Client;
 use crate::error::{Error, InvalidInput, Result};
@@ -104,6 +104,31 @@ impl<K: AsRef<[u8]>> From<RangeFrom<K>> for ScanRange {
 impl<K: AsRef<[u8]>> From<RangeTo<K>> for ScanRange {
     fn from(range: RangeTo<K>) -> Self {
         if range.end.as_ref().is_empty() { ScanRange::new([0], [0]) } else { ScanRange::new([], range.end) }
+    }
+}
+
+impl<K: AsRef<[u8]>> From<RangeToInclusive<K>> for ScanRange {
+    fn from(range: RangeToInclusive<K>) -> Self {
+        (Bound::Unbounded, Bound::Included(range.end)).into()
+    }
+}
+
+/// With an excluded start, a scan continues after the last key of its previous page.
+impl<K: AsRef<[u8]>> From<(Bound<K>, Bound<K>)> for ScanRange {
+    fn from(bounds: (Bound<K>, Bound<K>)) -> Self {
+        let Span { start, end } = span_of::<K>(bounds);
+        ScanRange { start, end }
+    }
+}
+
+/// Lets the methods of spaces, and those of `nokv-embedded`, accept a [`ScanRange`].
+impl RangeBounds<Bytes> for ScanRange {
+    fn start_bound(&self) -> Bound<&Bytes> {
+        Bound::Included(&self.start)
+    }
+
+    fn end_bound(&self) -> Bound<&Bytes> {
+        if self.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&self.end) }
     }
 }
 

@@ -341,6 +341,14 @@ nokv_proto::for_tiny_kv_calls! {
             else |_, _, _| unserved("KVPessimisticRollback");
         kv_txn_heart_beat, kv_txn_heart_beat: kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse,
             else |_, _, _| unserved("KvTxnHeartBeat");
+        raw_batch_get, raw_batch_get: kvrpcpb::RawBatchGetRequest => kvrpcpb::RawBatchGetResponse,
+            else |_, _, _| unserved("RawBatchGet");
+        raw_batch_put, raw_batch_put: kvrpcpb::RawBatchPutRequest => kvrpcpb::RawBatchPutResponse,
+            else |_, _, _| unserved("RawBatchPut");
+        raw_batch_delete, raw_batch_delete: kvrpcpb::RawBatchDeleteRequest => kvrpcpb::RawBatchDeleteResponse,
+            else |_, _, _| unserved("RawBatchDelete");
+        raw_compare_and_swap, raw_compare_and_swap: kvrpcpb::RawCasRequest => kvrpcpb::RawCasResponse,
+            else |_, _, _| unserved("RawCompareAndSwap");
     }
 }
 

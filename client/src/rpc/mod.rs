@@ -111,6 +111,38 @@ pub trait Rpc: Send + Sync + 'static {
         address: &'a str,
         request: tinykvpb::RawScanRequest,
     ) -> Reply<'a, tinykvpb::RawScanResponse>;
+    /// Reads many raw keys of one region. TinyKv has no such call.
+    fn raw_batch_get<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: kvrpcpb::RawBatchGetRequest,
+    ) -> Reply<'a, kvrpcpb::RawBatchGetResponse> {
+        unserved("RawBatchGet")
+    }
+    /// Writes many raw keys of one region atomically. TinyKv has no such call.
+    fn raw_batch_put<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: kvrpcpb::RawBatchPutRequest,
+    ) -> Reply<'a, kvrpcpb::RawBatchPutResponse> {
+        unserved("RawBatchPut")
+    }
+    /// Deletes many raw keys of one region atomically. TinyKv has no such call.
+    fn raw_batch_delete<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: kvrpcpb::RawBatchDeleteRequest,
+    ) -> Reply<'a, kvrpcpb::RawBatchDeleteResponse> {
+        unserved("RawBatchDelete")
+    }
+    /// Writes a raw key if it has the expected value. TinyKv has no such call.
+    fn raw_compare_and_swap<'a>(
+        &'a self,
+        _address: &'a str,
+        _request: kvrpcpb::RawCasRequest,
+    ) -> Reply<'a, kvrpcpb::RawCasResponse> {
+        unserved("RawCompareAndSwap")
+    }
     /// Returns the store's region that contains a key. Only NoKV's servers support this call.
     fn region_at<'a>(
         &'a self,

@@ -59,6 +59,9 @@ streamed! {
     RawGet: kvrpcpb::RawGetRequest => kvrpcpb::RawGetResponse;
     RawPut: kvrpcpb::RawPutRequest => kvrpcpb::RawPutResponse;
     RawDelete: kvrpcpb::RawDeleteRequest => kvrpcpb::RawDeleteResponse;
+    RawBatchGet: kvrpcpb::RawBatchGetRequest => kvrpcpb::RawBatchGetResponse;
+    RawBatchPut: kvrpcpb::RawBatchPutRequest => kvrpcpb::RawBatchPutResponse;
+    RawBatchDelete: kvrpcpb::RawBatchDeleteRequest => kvrpcpb::RawBatchDeleteResponse;
 }
 
 impl Streamed for tinykvpb::PrewriteRequest {

@@ -54,7 +54,7 @@ impl Default for StreamOptions {
     }
 }
 
-/// Calls stores over streams. A stream is opened on first use, by a task on the caller's runtime, and closed when the
+/// Calls stores over streams. Each runtime opens its own streams on first use. The streams are closed when the
 /// `StreamRpc` is dropped.
 #[derive(Debug)]
 pub struct StreamRpc {
@@ -162,6 +162,15 @@ macro_rules! stream {
                 self.unary.reconnect(address);
             }
 
+            // `BatchCommands` has no compare-and-swap.
+            fn raw_compare_and_swap<'a>(
+                &'a self,
+                address: &'a str,
+                request: kvrpcpb::RawCasRequest,
+            ) -> Reply<'a, kvrpcpb::RawCasResponse> {
+                self.unary.raw_compare_and_swap(address, request)
+            }
+
             // The next three calls are rare, so they are sent as unary calls.
             fn kv_scan_lock<'a>(
                 &'a self,
@@ -241,5 +250,8 @@ nokv_proto::for_tiny_kv_calls! {
         kv_pessimistic_lock: kvrpcpb::PessimisticLockRequest => kvrpcpb::PessimisticLockResponse;
         kv_pessimistic_rollback: kvrpcpb::PessimisticRollbackRequest => kvrpcpb::PessimisticRollbackResponse;
         kv_txn_heart_beat: kvrpcpb::TxnHeartBeatRequest => kvrpcpb::TxnHeartBeatResponse;
+        raw_batch_get: kvrpcpb::RawBatchGetRequest => kvrpcpb::RawBatchGetResponse;
+        raw_batch_put: kvrpcpb::RawBatchPutRequest => kvrpcpb::RawBatchPutResponse;
+        raw_batch_delete: kvrpcpb::RawBatchDeleteRequest => kvrpcpb::RawBatchDeleteResponse;
     }
 }

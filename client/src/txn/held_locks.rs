@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::mutation::LocatedKey;
 use super::two_phase::LockedBefore;
 use crate::client::Client;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::routing::spread::{Batch, OnError, Step};
 
 /// The number of heartbeats sent within one time to live of a lock.
@@ -39,6 +39,8 @@ pub(crate) struct HeldLocks {
     pub(crate) written_unlocked: BTreeSet<Bytes>,
     /// The newest timestamp with which keys were locked.
     pub(crate) for_update_ts: Timestamp,
+    /// The error with which a lock request has aborted the transaction, as in a deadlock.
+    pub(crate) aborted: Option<Box<Error>>,
     heart_beat: Option<AbortHandle>,
 }
 
@@ -54,6 +56,7 @@ impl HeldLocks {
             doubtful: BTreeSet::new(),
             written_unlocked: BTreeSet::new(),
             for_update_ts: start_ts,
+            aborted: None,
             heart_beat: None,
         }
     }

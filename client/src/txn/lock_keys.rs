@@ -86,6 +86,9 @@ impl Client {
         held.for_update_ts = held.for_update_ts.max(for_update_ts);
         if let Err(error) = outcome {
             held.release(keys);
+            if matches!(error, Error::Aborted { .. }) {
+                held.aborted = Some(Box::new(error.clone()));
+            }
             return Err(error);
         }
         // Move the keys one by one, because `append` and `retain` would visit every key that the transaction holds.

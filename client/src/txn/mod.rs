@@ -4,7 +4,7 @@
 //! | file | what |
 //! | --- | --- |
 //! | `transaction.rs`, `scan.rs`, `mutation.rs` | a transaction, its range reads and its buffered writes |
-//! | `run.rs` | the retry loop after a write conflict |
+//! | `transact.rs`, `run.rs` | the retry loop after a write conflict, for async closures and for boxed futures |
 //! | `autocommit.rs`, `delete_range.rs` | single writes; deletion of a range, page by page |
 //! | `two_phase.rs`, `prewrite.rs`, `commit.rs`, `rollback.rs` | the commit protocol |
 //! | `isolation.rs`, `read_set.rs`, `validate.rs` | isolation levels; serializable reads, recorded and validated |
@@ -40,6 +40,7 @@ pub(crate) mod resolve;
 pub(crate) mod rollback;
 pub(crate) mod run;
 pub(crate) mod scan;
+mod transact;
 pub(crate) mod transaction;
 pub(crate) mod two_phase;
 pub(crate) mod validate;

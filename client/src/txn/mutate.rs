@@ -89,7 +89,8 @@ fn mutate_context(read_tag: u64) -> Context {
 
 impl Client {
     /// Commits `mutations` in one transaction, with timestamps that the caller has taken from [`Client::timestamp`].
-    /// The locks expire `ttl_ms` milliseconds after the physical part of `start_ts`.
+    /// The locks expire `ttl_ms` milliseconds after the physical part of `start_ts`. [`Client::mutate_with`] allocates
+    /// the timestamps itself, and retries.
     ///
     /// `commit_ts` is a lower bound. If a reader, a backup or a change feed may already have read one of the keys at or
     /// above it, the transaction commits at a new timestamp, which [`Client::mutate_with_version`] returns.

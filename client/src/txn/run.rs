@@ -24,15 +24,17 @@ impl TransactionError for Error {
     }
 }
 
+/// Searches the chain of sources, so that an error to which the closure has added context is retried too.
 impl TransactionError for Box<dyn std::error::Error + Send + Sync> {
     fn client_error(&self) -> Option<&Error> {
-        self.downcast_ref()
+        let outermost: &(dyn std::error::Error + 'static) = &**self;
+        std::iter::successors(Some(outermost), |error| (*error).source()).find_map(|error| error.downcast_ref())
     }
 }
 
 impl Client {
-    /// Runs `work` in a transaction and commits it, retrying from the start on conflicts. `work` receives the attempt
-    /// number, starting at 1, and must have no side effects that are unsafe to repeat.
+    /// Like [`Client::transact`], for a closure that returns a boxed future. `work` receives the attempt number,
+    /// starting at 1, and must have no side effects that are unsafe to repeat.
     ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {

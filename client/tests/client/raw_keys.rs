@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use nokv_client::failpoints::REPEAT_RAW_WRITES;
-use nokv_client::{Client, Error, ScanRange};
+use nokv_client::{Client, Error, RpcError, ScanRange};
 use nokv_engine::failpoint;
 use nokv_proto::errorpb;
 use rand::rngs::StdRng;
@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::cluster::Cluster;
 use crate::faults::{Effect, Fault};
+use crate::scans::shown;
 
 #[tokio::test(start_paused = true)]
 async fn raw_keys_are_written_read_deleted_and_separate() {
@@ -88,6 +89,43 @@ async fn a_raw_write_is_sent_again_only_after_a_refusal() {
         let outcome = client.raw_put("apple", "1").await.map_err(|error| error.is_undetermined());
         assert_eq!(outcome, if is_refusal { Ok(()) } else { Err(true) }, "{error:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn raw_batches_follow_a_split_and_the_last_value_of_a_key_wins() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    cluster.fail(Fault::before("RawBatchPut", |state| state.split("c", 4)));
+    client.raw_batch_put([("z", "1"), ("a", "0"), ("d", ""), ("k", "3"), ("a", "2")]).await.unwrap();
+    client.raw_batch_delete(["k", "missing"]).await.unwrap();
+    let found = client.raw_batch_get(["a", "d", "k", "z", "a"]).await.unwrap();
+    assert_eq!(shown(&Vec::from_iter(found)), ["a=2", "d=", "z=1"]);
+    assert!(matches!(client.raw_batch_put([("b", "1"), ("", "1")]).await, Err(Error::InvalidInput(_))));
+    assert_eq!(client.raw_get("b").await, Ok(None));
+
+    cluster.fail(Fault::once("RawBatchGet", Effect::Fail(RpcError::TooLarge("the response".to_owned()))));
+    assert_eq!(shown(&Vec::from_iter(client.raw_batch_get(["a", "b"]).await.unwrap())), ["a=2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raw_batch_that_may_be_written_in_part_is_undetermined() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    cluster.fail(Fault::always("RawBatchPut", Effect::Fail(RpcError::Refused("no".to_owned()))).in_region(3));
+    assert!(matches!(client.raw_batch_put([("z", "1")]).await, Err(Error::Refused { .. })));
+    assert!(client.raw_batch_put([("a", "1"), ("z", "1")]).await.unwrap_err().is_undetermined());
+    assert_eq!(client.raw_get("a").await.unwrap().unwrap(), "1");
+    cluster.fail(Fault::once("RawBatchDelete", Effect::LoseReply));
+    assert!(client.raw_batch_delete(["a"]).await.unwrap_err().is_undetermined());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_compare_and_swap_whose_response_is_lost_is_not_repeated() {
+    let cluster = Cluster::new();
+    let client = cluster.client();
+    cluster.fail(Fault::once("RawCompareAndSwap", Effect::LoseReply));
+    assert!(client.raw_compare_and_swap("a", None, "1").await.unwrap_err().is_undetermined());
+    assert_eq!(client.raw_compare_and_swap("a", None, "2").await, Ok((Some("1".into()), false)));
 }
 
 /// Writes distinct values to one key, while some requests and responses are lost or late.

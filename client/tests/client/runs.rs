@@ -66,6 +66,22 @@ async fn what_the_program_refuses_is_not_written_and_what_may_be_committed_is_no
     assert!(unknown.await.unwrap_err().is_undetermined());
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("while moving money")]
+struct WithContext(#[source] Error);
+
+#[tokio::test(start_paused = true)]
+async fn a_conflict_that_is_the_source_of_an_error_is_retried() {
+    let client = Cluster::new().client();
+    let attempts = client.run(|transaction, attempt| {
+        let reason = AbortReason::Refused("deadlock".to_owned());
+        let error = WithContext(Error::Aborted { start_ts: transaction.start_ts(), reason });
+        let error: Box<dyn std::error::Error + Send + Sync> = error.into();
+        Box::pin(async move { if attempt == 1 { Err(error) } else { Ok(attempt) } })
+    });
+    assert_eq!(attempts.await.unwrap(), 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn others_may_be_first_up_to_the_deadline() {
     let cluster = Cluster::new();

@@ -6,13 +6,14 @@ use std::future::pending;
 
 use bytes::Bytes;
 use nokv_client::{Reply, Rpc, RpcError};
-use nokv_engine::{Cf, Cursor, Engine, KeyRange, ReadView, WriteBatch};
+use nokv_engine::{Cf, Engine, KeyRange};
 use nokv_percolator as percolator;
 use nokv_percolator::{Key, KeyError, ReadPoint, Timestamp};
 use nokv_proto::kvrpcpb::prewrite_request::PessimisticAction;
 use nokv_proto::{errorpb, kvrpcpb, metapb, nokvpb, tinykvpb};
 
 use crate::cluster::{Cluster, LATENCY, RegionState, State, address, holds};
+use crate::raw_store;
 
 impl Cluster {
     /// Receives one request, with everything that may go wrong about it.
@@ -160,6 +161,10 @@ answer! {
     kvrpcpb::RawGetResponse, _answer => "ok".to_owned();
     kvrpcpb::RawPutResponse, _answer => "ok".to_owned();
     kvrpcpb::RawDeleteResponse, _answer => "ok".to_owned();
+    kvrpcpb::RawBatchGetResponse, _answer => "ok".to_owned();
+    kvrpcpb::RawBatchPutResponse, _answer => "ok".to_owned();
+    kvrpcpb::RawBatchDeleteResponse, _answer => "ok".to_owned();
+    kvrpcpb::RawCasResponse, _answer => "ok".to_owned();
     tinykvpb::RawScanResponse, answer => format!("{} pairs", answer.kvs.len());
 }
 
@@ -388,19 +393,6 @@ fn scan(state: &State, region: &metapb::Region, request: &kvrpcpb::ScanRequest) 
     kvrpcpb::ScanResponse { pairs: pairs.collect(), ..Default::default() }
 }
 
-fn raw_scan(state: &State, region: &metapb::Region, request: &tinykvpb::RawScanRequest) -> tinykvpb::RawScanResponse {
-    let view = state.engine.view();
-    let mut cursor = view.cursor(Cf::Raw, KeyRange::new(&request.start_key, &region.end_key)).unwrap();
-    cursor.seek_to_first().unwrap();
-    let mut kvs = Vec::new();
-    while let (true, Some(key), Some(value)) = (kvs.len() < request.limit as usize, cursor.key(), cursor.value()) {
-        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        kvs.push(kvrpcpb::KvPair { key, value, ..Default::default() });
-        cursor.next().unwrap();
-    }
-    tinykvpb::RawScanResponse { kvs, ..Default::default() }
-}
-
 /// TinyKV's prewrite as TiKV's.
 fn from_tiny(request: tinykvpb::PrewriteRequest) -> kvrpcpb::PrewriteRequest {
     let tinykvpb::PrewriteRequest { context, mutations, primary_lock, start_version, lock_ttl } = request;
@@ -581,19 +573,18 @@ serve! {
         kvrpcpb::RawGetResponse { not_found: value.is_none(), value: value.unwrap_or_default(), ..Default::default() }
     };
     raw_put, "RawPut": kvrpcpb::RawPutRequest => kvrpcpb::RawPutResponse, |asked| [&asked.key].into_iter(),
-    |state, _region| {
-        let mut batch = WriteBatch::new();
-        batch.put(Cf::Raw, &asked.key, &asked.value);
-        state.apply(&batch);
-        kvrpcpb::RawPutResponse::default()
-    };
+    |state, _region| raw_store::write(state, [(asked.key, Some(asked.value))]);
     raw_delete, "RawDelete": kvrpcpb::RawDeleteRequest => kvrpcpb::RawDeleteResponse, |asked| [&asked.key].into_iter(),
-    |state, _region| {
-        let mut batch = WriteBatch::new();
-        batch.delete(Cf::Raw, &asked.key);
-        state.apply(&batch);
-        kvrpcpb::RawDeleteResponse::default()
-    };
+    |state, _region| raw_store::write(state, [(asked.key, None)]);
+    raw_batch_get, "RawBatchGet": kvrpcpb::RawBatchGetRequest => kvrpcpb::RawBatchGetResponse,
+    |asked| asked.keys.iter(), |state, _region| raw_store::batch_get(state, asked.keys);
+    raw_batch_put, "RawBatchPut": kvrpcpb::RawBatchPutRequest => kvrpcpb::RawBatchPutResponse,
+    |asked| asked.pairs.iter().map(|pair| &pair.key),
+    |state, _region| raw_store::write(state, asked.pairs.into_iter().map(|pair| (pair.key, Some(pair.value))));
+    raw_batch_delete, "RawBatchDelete": kvrpcpb::RawBatchDeleteRequest => kvrpcpb::RawBatchDeleteResponse,
+    |asked| asked.keys.iter(), |state, _region| raw_store::write(state, asked.keys.into_iter().map(|key| (key, None)));
+    raw_compare_and_swap, "RawCompareAndSwap": kvrpcpb::RawCasRequest => kvrpcpb::RawCasResponse,
+    |asked| [&asked.key].into_iter(), |state, _region| raw_store::compare_and_swap(state, asked);
     raw_scan, "RawScan": tinykvpb::RawScanRequest => tinykvpb::RawScanResponse, |asked| [&asked.start_key].into_iter(),
-    |state, region| raw_scan(state, region, &asked);
+    |state, region| raw_store::scan(state, region, &asked);
 }

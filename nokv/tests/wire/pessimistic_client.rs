@@ -2,6 +2,7 @@
 //! and need not begin again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -159,5 +160,39 @@ async fn keys_are_locked_all_or_none() {
     assert_eq!(number(&client, "apple").await, "second");
     hasty.drain().await;
     drop((client, hasty));
+    rig.stop().await;
+}
+
+/// An error that keeps nothing of the client's error.
+#[derive(Debug)]
+struct Opaque;
+
+impl From<Error> for Opaque {
+    fn from(_: Error) -> Self {
+        Opaque
+    }
+}
+
+#[tokio::test]
+async fn the_victim_of_a_deadlock_runs_again_whatever_its_error_type() {
+    let rig = Rig::start().await;
+    let client = client(&rig);
+    let (attempts, both_hold_a_lock) = (AtomicU32::new(0), tokio::sync::Barrier::new(2));
+    let lock = async |first: &str, second: &str| {
+        let locked = client.transact_pessimistic(async |txn| {
+            let is_first_attempt = attempts.fetch_add(1, Ordering::SeqCst) < 2;
+            txn.get_for_update(first).await?;
+            if is_first_attempt {
+                both_hold_a_lock.wait().await;
+            }
+            txn.get_for_update(second).await?;
+            Ok::<_, Opaque>(())
+        });
+        locked.await
+    };
+    tokio::try_join!(lock("a", "b"), lock("b", "a")).unwrap();
+    assert!(attempts.load(Ordering::SeqCst) > 2);
+    client.drain().await;
+    drop(client);
     rig.stop().await;
 }

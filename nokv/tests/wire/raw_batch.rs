@@ -212,3 +212,19 @@ async fn the_empty_key_is_one_like_any_other() {
 fn raw_put(name: &str, value: &str) -> RawPutRequest {
     RawPutRequest { context: Some(context(1)), key: key(name), value: key(value), ..Default::default() }
 }
+
+#[tokio::test]
+async fn our_client_writes_batches_across_regions_and_swaps() {
+    let rig = Rig::start().await;
+    let client = super::batch_client::client(&rig);
+    client.raw_batch_put([("a", "1"), ("b", ""), ("y", "3"), ("z", "4")]).await.unwrap();
+    client.raw_batch_delete(["a", "z"]).await.unwrap();
+    let found = client.raw_batch_get(["a", "b", "y", "z"]).await.unwrap();
+    assert_eq!(Vec::from_iter(found), [(key("b"), key("")), (key("y"), key("3"))]);
+    assert_eq!(client.raw_compare_and_swap("a", None, "5").await, Ok((None, true)));
+    assert_eq!(client.raw_compare_and_swap("b", None, "6").await, Ok((Some(key("")), false)));
+    assert_eq!(client.raw_compare_and_swap("y", Some(b"3"), "7").await, Ok((Some(key("3")), true)));
+    assert_eq!(client.raw_get("y").await, Ok(Some(key("7"))));
+    drop(client);
+    rig.stop().await;
+}

@@ -71,11 +71,9 @@ fn split_keys(
     let mut part = region.clone();
     for key in &mut found.keys {
         part.end_key = key.clone();
-        if let Some((entry, visible)) = index_entry(key) {
+        if index_entry(key).is_some() {
             let earlier = find_split_keys(view, &part, &three_quarters, bound_of)?.keys.pop();
-            let earlier = Key::first_from(earlier.as_ref().unwrap_or(&part.start_key));
-            let shared = entry.iter().zip(&earlier).take_while(|(one, other)| one == other).count();
-            *key = encoded_beginning(&entry, visible.max(shared + 1));
+            *key = without_value(key.clone(), earlier.as_ref().unwrap_or(&part.start_key));
         }
         part.start_key = part.end_key.clone();
     }
@@ -89,13 +87,12 @@ fn index_entry(bound: &[u8]) -> Option<(Vec<u8>, usize)> {
     (visible < key.len()).then_some((key, visible))
 }
 
-fn encoded_beginning(key: &[u8], bytes: usize) -> Bytes {
-    Key::encode(key.get(..bytes).unwrap_or(key)).into_encoded()
-}
-
-/// A bound at a single key, as of a request or a backup. Of an indexed value, the type and the first byte are kept.
-pub(crate) fn without_value(bound: Bytes) -> Bytes {
-    index_entry(&bound).map_or(bound, |(entry, visible)| encoded_beginning(&entry, visible + 2))
+/// Shortens a bound within an index to the beginning that it shares with a distant `earlier` bound, and one more byte.
+pub(crate) fn without_value(bound: Bytes, earlier: &[u8]) -> Bytes {
+    let Some((mut entry, visible)) = index_entry(&bound) else { return bound };
+    let shared = entry.iter().zip(&Key::first_from(earlier)).take_while(|(one, other)| one == other).count();
+    entry.truncate(visible.max(shared + 1));
+    Key::encode(&entry).into_encoded()
 }
 
 /// Like [`find_split_keys`], but every split key is an encoded key.
@@ -230,6 +227,5 @@ mod tests {
         let found = keys_by_size(&engine.view(), &Region::default(), &limits).unwrap();
         let value = |bound: &Bytes| Key::decode_encoded(bound).unwrap().split_off(INDEX.len() + 1);
         assert_eq!(Vec::from_iter(found.keys.iter().map(value)), [b"06", b"12"]);
-        assert_eq!(value(&without_value(entry(1_234).into_encoded())), b"1");
     }
 }

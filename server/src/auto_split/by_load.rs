@@ -34,10 +34,13 @@ pub(super) fn split_key_by_load(sample: &[Vec<u8>], region: &Region) -> Verdict 
         return Verdict::Unknown;
     }
     let (earlier, later) = (sorted(inside.get(..inside.len() / 2)), sorted(inside.get(inside.len() / 2..)));
-    let bounds = inside.iter().filter_map(|key| bound_before(key, region.encodes_raw_v2));
-    let mut bounds: Vec<Bytes> = bounds.map(without_value).collect();
-    bounds.sort_unstable();
-    bounds.dedup();
+    let mut whole: Vec<Bytes> = inside.iter().filter_map(|key| bound_before(key, region.encodes_raw_v2)).collect();
+    whole.sort_unstable();
+    whole.dedup();
+    // Each candidate is compared with the one that lies an eighth of the sample before it.
+    let distant = std::iter::repeat_n(&region.start_key, whole.len().div_ceil(8)).chain(&whole);
+    let mut bounds: Vec<Bytes> =
+        whole.iter().zip(distant).map(|(bound, distant)| without_value(bound.clone(), distant)).collect();
     bounds.retain(|bound| *bound > region.start_key && region.check_key(bound).is_ok());
     // Of several that are as good, the one with the most on its smaller side over the whole time.
     let worth = |bound: &Bytes| {
@@ -118,6 +121,16 @@ mod tests {
     fn raw_keys_that_no_encoded_key_separates_are_not_split() {
         let sample: Vec<_> = spread(64, 100).map(|number| format!("account/{number:04}").into_bytes()).collect();
         assert!(matches!(split_key_by_load(&sample, &region("", "")), Verdict::InVain(_)));
+    }
+
+    #[test]
+    fn an_index_is_split_after_the_beginning_that_its_values_share() {
+        const INDEX: &[u8] = b"\xffNK\x04spaceindexid\x04user-";
+        let entry = |number: u32| Key::encode(&[INDEX, format!("{number:02}@example.com").as_bytes()].concat());
+        let sample: Vec<_> = spread(64, 100).map(|number| entry(number).as_encoded().to_vec()).collect();
+        let Verdict::SplitKey(bound) = split_key_by_load(&sample, &region("", "")) else { panic!("it can be split") };
+        let rest = Key::decode_encoded(&bound).unwrap().split_off(INDEX.len());
+        assert!(matches!(rest[..], [b'3'..=b'6'] | [b'3'..=b'6', _]), "{rest:?}");
     }
 
     #[test]

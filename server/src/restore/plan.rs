@@ -235,10 +235,12 @@ pub(super) fn region_bounds(tasks: &[Task]) -> Vec<Bytes> {
         complete.filter_map(|task| Some((&task.request.ranges.first()?.start, task.file.data_bytes))).collect();
     starts.sort();
     let (mut bounds, mut bytes) = (Vec::new(), 0);
+    let mut previous = starts.first().map_or_else(Bytes::new, |&(start, _)| start.clone());
     for (start, data_bytes) in starts {
         if bytes >= REGION_BYTES {
-            bounds.push(crate::auto_split::without_value(Key::encode(&Key::first_from(start)).into_encoded()));
-            bytes = 0;
+            let bound = Key::encode(&Key::first_from(start)).into_encoded();
+            bounds.push(crate::auto_split::without_value(bound.clone(), &previous));
+            (bytes, previous) = (0, bound);
         }
         bytes += data_bytes;
     }
@@ -291,6 +293,18 @@ mod tests {
         let parts = vec![Part { history, replaces: true, ..Part::default() }];
         storage.write_manifest(&Manifest { timestamp: 100, parts, ..Manifest::default() }).await.unwrap();
         storage
+    }
+
+    #[test]
+    fn an_index_whose_values_begin_alike_is_divided_into_regions() {
+        let key = |rest: &str| Key::encode(&[&b"\xffNK\x04spaceindexid"[..], rest.as_bytes()].concat()).into_encoded();
+        let task = |number: u32| {
+            let start = key(&format!("\x04user-{number}@example.com"));
+            let ranges = vec![owned((&start[..], &b""[..]))];
+            let request = RestoreStepRequest { ranges, verify: true, ..Default::default() };
+            Task { request, file: FileInfo { data_bytes: REGION_BYTES, ..Default::default() }, checksum: None }
+        };
+        assert_eq!(region_bounds(&[0, 1, 2, 3].map(task)), ["\x04user-1", "\x04user-2", "\x04user-3"].map(key));
     }
 
     #[tokio::test]

@@ -3,11 +3,14 @@
 //!
 //! The role's grant holds the account's id. A role is never pointed at another id: it is removed with its account, or
 //! before the next account of that name gets a role. Each step follows from the table alone, so a repetition resumes.
+//!
+//! A user that outlives its account loses the token that came with the account. If the user has other tokens, the empty
+//! role `deleted:NAME` records that only an administrator may grant that user the next account of that name.
 
-use nokv_access::{ROOT, hash_of, token_of};
+use nokv_access::{hash_of, token_of};
 use nokv_client::Client;
 use nokv_proto::accesspb::access_change::Change;
-use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, NewToken, Operation, Right, Role, User};
+use nokv_proto::accesspb::{AccessTable, Grant, KeySpaces, NewToken, Operation, Role, User};
 use nokv_spaces::{AccountId, Directory, Space, parts_of};
 
 use super::accounts::{self, Account, earlier_buckets, to_its_end};
@@ -34,6 +37,8 @@ pub(crate) struct AccountUser {
     pub(crate) token: Option<String>,
     /// Whether it had one before.
     has_token: bool,
+    /// True if the user did not get the role, because its tokens date from a deleted account.
+    is_withheld: bool,
     pub(crate) protection: Protection,
 }
 
@@ -44,6 +49,10 @@ impl AccountUser {
             (Protection::None, _) => {
                 "The cluster runs without TLS and therefore without users: any client that can reach a gateway can \
                  use this account."
+            }
+            _ if self.is_withheld => {
+                "The account's user has tokens from a deleted account of this name, and was not granted the account's \
+                 role; revoke the tokens and repeat the request, or grant the role with `nokv user grant`."
             }
             (Protection::Prepared, _) => {
                 "Access control is disabled: any client that can reach a gateway can use this account until an \
@@ -63,6 +72,16 @@ impl AccountUser {
 
 pub(crate) fn role_name(account: &str) -> String {
     format!("account:{account}")
+}
+
+/// The role that records that the user of this name has tokens from a deleted account.
+fn marker_name(account: &str) -> String {
+    format!("deleted:{account}")
+}
+
+/// The beginning of the name of the token that is created with an account.
+fn token_prefix(account: &str) -> String {
+    format!("account:{account}-")
 }
 
 /// Creates an account and its user, as far as they are missing.
@@ -85,19 +104,20 @@ async fn check_allowed(client: &Client, name: &str) -> Result<()> {
 /// Makes the account's user, as far as there is none.
 async fn create(client: &Client, name: &str, account: &Account) -> Result<AccountUser> {
     if !client.knows_users() {
-        return Ok(AccountUser { token: None, has_token: false, protection: Protection::None });
+        return Ok(AccountUser { token: None, has_token: false, is_withheld: false, protection: Protection::None });
     }
     let role = role(name, account);
     let token = token_of(rand::random());
     let hash = hash_of(&token);
     let digits: String = hash.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-    let new =
-        NewToken { name: format!("{name}-{digits}"), user: name.to_owned(), hash: hash.to_vec().into(), ttl_ms: 0 };
+    let token_name = token_prefix(name) + digits.as_str();
+    let new = NewToken { name: token_name, user: name.to_owned(), hash: hash.to_vec().into(), ttl_ms: 0 };
     let table = client.edit_access(|table| missing(table, account.id, &role, &new)).await?;
     // Whoever gets the token uses it at once. It is shown only now, so a failure must not take it away.
     let _ = client.access_followed().await;
     Ok(AccountUser {
-        has_token: table.tokens.iter().any(|token| token.user == name),
+        has_token: has_tokens(&table, name),
+        is_withheld: is_marked(&table, name),
         token: table.tokens.iter().any(|token| token.hash == new.hash).then_some(token),
         protection: if table.enabled { Protection::Full } else { Protection::Prepared },
     })
@@ -126,8 +146,13 @@ async fn remove(client: &Client, name: &str, is_part_deleted: bool) -> Result<bo
     };
     let next = |table: &AccessTable| {
         // A slow deletion can end after the name was given out again.
-        let role = role_of(table, name).filter(|role| successor.is_none_or(|id| !reaches(role, id)))?;
-        let change = superfluous(table, name, &role.name);
+        let change = match role_of(table, name) {
+            Some(role) if successor.is_some_and(|id| reaches(role, id)) => return None,
+            Some(role) => superfluous(table, name, &role.name),
+            // An administrator has dropped the role already.
+            None if is_part_deleted && successor.is_none() => retire_tokens(table, name)?,
+            None => return None,
+        };
         was_there.store(true, std::sync::atomic::Ordering::Relaxed);
         Some(change)
     };
@@ -170,13 +195,27 @@ fn reaches(role: &Role, id: AccountId) -> bool {
     role.grants.iter().any(|grant| AccountId::of_key(&grant.start) == id)
 }
 
-/// The next change towards an account with a user, a role and a token. Changes of administrators to the role stay.
+fn has_tokens(table: &AccessTable, user: &str) -> bool {
+    table.tokens.iter().any(|token| token.user == user)
+}
+
+fn is_marked(table: &AccessTable, account: &str) -> bool {
+    let name = marker_name(account);
+    table.roles.iter().any(|role| role.name == name)
+}
+
+/// The next change towards an account with a user, a role and a token. Grants that administrators added stay.
 fn missing(table: &AccessTable, id: AccountId, role: &Role, new: &NewToken) -> Option<Change> {
+    let is_of_another = |known: &Role| {
+        let whole = known.grants.iter().filter(|grant| is_whole_account(grant));
+        let ids: Vec<_> = whole.map(|grant| AccountId::of_key(&grant.start)).collect();
+        !ids.is_empty() && !ids.contains(&id)
+    };
     match role_of(table, &new.user) {
         None => return Some(Change::PutRole(role.clone())),
-        Some(known) if reaches(known, id) => {}
+        Some(known) if role.grants.iter().all(|grant| known.grants.contains(grant)) => {}
         // The deletion of an earlier account of this name was interrupted.
-        Some(known) if known.grants.iter().any(is_whole_account) => {
+        Some(known) if is_of_another(known) => {
             return Some(superfluous(table, &new.user, &role.name));
         }
         Some(known) => {
@@ -186,7 +225,12 @@ fn missing(table: &AccessTable, id: AccountId, role: &Role, new: &NewToken) -> O
             return Some(Change::PutRole(known));
         }
     }
-    let Some(user) = table.users.iter().find(|user| user.name == new.user) else {
+    let user = table.users.iter().find(|user| user.name == new.user);
+    if is_marked(table, &new.user) {
+        let is_granted = user.is_some_and(|user| user.roles.contains(&role.name));
+        return (is_granted || !has_tokens(table, &new.user)).then(|| Change::DropRole(marker_name(&new.user)));
+    }
+    let Some(user) = user else {
         return Some(Change::PutUser(User { name: new.user.clone(), roles: vec![role.name.clone()], limits: None }));
     };
     if !user.roles.contains(&role.name) {
@@ -196,8 +240,7 @@ fn missing(table: &AccessTable, id: AccountId, role: &Role, new: &NewToken) -> O
     }
     // Whoever was a user before may do more than this account's: its tokens are its own.
     let is_ours = user.roles == [role.name.clone()];
-    let has_token = table.tokens.iter().any(|token| token.user == user.name);
-    (is_ours && !has_token).then(|| Change::NewToken(new.clone()))
+    (is_ours && !has_tokens(table, &user.name)).then(|| Change::NewToken(new.clone()))
 }
 
 fn is_whole_account(grant: &Grant) -> bool {
@@ -207,8 +250,11 @@ fn is_whole_account(grant: &Grant) -> bool {
 
 /// The next change towards a table without the account's `role`, which the table still has.
 fn superfluous(table: &AccessTable, name: &str, role: &str) -> Change {
-    if table.users.iter().any(|user| user.name == name && ends_with_account(table, user, role)) {
+    if table.users.iter().any(|user| user.name == name && user.roles == [role]) {
         return Change::DropUser(name.to_owned());
+    }
+    if let Some(change) = retire_tokens(table, name) {
+        return change;
     }
     let Some(holder) = table.users.iter().find(|user| user.roles.iter().any(|has| has == role)) else {
         return Change::DropRole(role.to_owned());
@@ -218,13 +264,14 @@ fn superfluous(table: &AccessTable, name: &str, role: &str) -> Change {
     Change::PutUser(holder)
 }
 
-/// True if the user of an account's name was created with the account, and is no administrator. Roles are listed in the
-/// order in which they were granted, so a user from before has another role first.
-fn ends_with_account(table: &AccessTable, user: &User, role: &str) -> bool {
-    let is_admin = |name: &String| {
-        name == ROOT || table.roles.iter().any(|known| known.name == *name && known.right() == Right::Admin)
-    };
-    user.roles.split_first().is_none_or(|(first, others)| first == role && !others.iter().any(is_admin))
+/// The next change that keeps the tokens of a deleted account's user out of the next account of that name.
+fn retire_tokens(table: &AccessTable, name: &str) -> Option<Change> {
+    let prefix = token_prefix(name);
+    if let Some(token) = table.tokens.iter().find(|token| token.user == name && token.name.starts_with(&prefix)) {
+        return Some(Change::RevokeToken(token.name.clone()));
+    }
+    let marker = Role { name: marker_name(name), ..Role::default() };
+    (has_tokens(table, name) && !is_marked(table, name)).then_some(Change::PutRole(marker))
 }
 
 #[cfg(test)]
@@ -240,7 +287,7 @@ mod tests {
     }
 
     fn new_token(user: &str) -> NewToken {
-        NewToken { name: "t".to_owned(), user: user.to_owned(), hash: vec![7; 32].into(), ttl_ms: 0 }
+        NewToken { name: token_prefix(user) + "0", user: user.to_owned(), hash: vec![7; 32].into(), ttl_ms: 0 }
     }
 
     /// The table after all changes, made as placement makes them.
@@ -267,6 +314,7 @@ mod tests {
                     table.users.retain(|known| known.name != name);
                     table.tokens.retain(|token| token.user != name);
                 }
+                Some(Change::RevokeToken(name)) => table.tokens.retain(|token| token.name != name),
                 Some(other) => panic!("{other:?}"),
             }
         }
@@ -337,33 +385,42 @@ mod tests {
 
     #[test]
     fn a_new_account_inherits_nothing_wherever_the_deletion_stopped() {
-        for steps in 0..=3 {
-            let audited = Role { name: "audited".to_owned(), audits_data: true, ..Role::default() };
-            let mut table = AccessTable { roles: vec![audited], ..AccessTable::default() };
+        for (steps, roles) in (0..=5).flat_map(|steps| [(steps, &["account:shop", "dev"][..]), (steps, &["dev"][..])]) {
+            let mut table = AccessTable::default();
             put(&mut table, "shop", 7);
-            table.users[0].roles.push("audited".to_owned());
+            table.users[0].roles = roles.iter().map(|role| (*role).to_owned()).collect();
             table.users.push(User { name: "ci".to_owned(), roles: vec![role_name("shop")], limits: None });
+            table.tokens.push(Token { name: "own".to_owned(), user: "shop".to_owned(), ..Token::default() });
             let mut left = 0..steps;
             apply_all(&mut table, |table| left.next().and_then(|_| next_removal(table, "shop")));
-            assert_eq!(role_of(&table, "shop").is_none(), steps == 3);
 
             put(&mut table, "shop", 8);
-            let users: Vec<_> = table.users.iter().map(|user| format!("{} {:?}", user.name, user.roles)).collect();
-            assert_eq!(users, ["ci []", r#"shop ["account:shop"]"#], "{steps}");
-            assert_eq!(Vec::from_iter(table.tokens.iter().map(|token| token.hash[0])), [8], "{steps}");
+            assert_eq!(users(&table), ["ci []", r#"shop ["dev"]"#], "{steps}");
+            assert_eq!(Vec::from_iter(table.tokens.iter().map(|token| token.name.as_str())), ["own"], "{steps}");
             assert_eq!(role_of(&table, "shop"), Some(&role("shop", &account(8))));
+
+            table.tokens.clear();
+            put(&mut table, "shop", 8);
+            assert_eq!(users(&table), ["ci []", r#"shop ["dev", "account:shop"]"#], "{steps}");
+            assert!(!is_marked(&table, "shop"));
         }
     }
 
+    fn users(table: &AccessTable) -> Vec<String> {
+        let mut users: Vec<_> = table.users.iter().map(|user| format!("{} {:?}", user.name, user.roles)).collect();
+        users.sort();
+        users
+    }
+
     #[test]
-    fn the_user_ends_with_the_account_unless_it_is_an_administrator() {
-        for (roles, is_kept) in [(vec![], false), (vec![role_name("shop"), ROOT.to_owned()], true)] {
-            let mut table = AccessTable::default();
-            put(&mut table, "shop", 7);
-            table.users[0].roles = roles;
-            apply_all(&mut table, |table| next_removal(table, "shop"));
-            assert_eq!([table.users.len(), table.tokens.len()], [usize::from(is_kept); 2]);
-        }
+    fn a_role_that_was_prepared_with_one_bucket_is_completed() {
+        let standard = role("shop", &account(7));
+        let (start, end) = Space { account: AccountId(7), ..Space::new(SpaceId(1)) }.prefix_range(&[]);
+        let bucket = Grant { start, end, ..standard.grants[0].clone() };
+        let prepared = Role { grants: vec![bucket.clone()], ..standard.clone() };
+        let mut table = AccessTable { roles: vec![prepared], ..AccessTable::default() };
+        put(&mut table, "shop", 7);
+        assert_eq!(table.roles[0].grants, [vec![bucket], standard.grants].concat());
     }
 
     #[test]

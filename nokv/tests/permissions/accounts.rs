@@ -234,7 +234,8 @@ fn the_tokens_of_a_deleted_account_do_not_reach_the_next_one_of_its_name() {
     }
     let ci = format!("Authorization: Bearer {}", cluster.does("ann", "token create ci").trim());
     assert_eq!(gateway.ask("DELETE", "/accounts/shop", &[], "").status, 204);
-    let new = account(&gateway, "shop");
+    assert_eq!(gateway.ask("PUT", "/accounts/shop", &[], "").status, 201);
+    let new = format!("Authorization: Bearer {}", cluster.does("ann", "token create shop").trim());
     cluster.follow();
     let list = |token: &str| gateway.ask("GET", "/accounts/shop/buckets", &[token], "").status;
     assert_eq!([list(&new), list(&ci)], [200, 403]);

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use super::many_keys::listing;
 use super::problem::{Problem, Result};
-use super::query::Query;
+use super::query::{Query, members};
 use super::routes::{Api, Target};
 use super::spool::Spool;
 use super::text::Item;
@@ -94,6 +94,13 @@ pub(super) async fn load(
     }
 }
 
+/// True for a JSON or binary load without options. Releases since 0.2 ignore the query of such a load.
+pub(super) fn ignores_query(uri: &Uri, headers: &HeaderMap) -> bool {
+    let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    media_type.to_ascii_lowercase().starts_with("application/")
+        && !members(uri.query()).any(|(name, _)| OPTIONS.contains(&name))
+}
+
 /// The options of a load, from its content type and its query.
 fn options(area: &Area, uri: &Uri, headers: &HeaderMap) -> Result<Options> {
     let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -117,7 +124,7 @@ fn options(area: &Area, uri: &Uri, headers: &HeaderMap) -> Result<Options> {
     if let Some(charset) = parts.find_map(|part| part.strip_prefix("charset=")).filter(|_| format == Format::Csv) {
         options.set("encoding", charset.trim_matches('"').as_bytes()).map_err(Problem::invalid)?;
     }
-    let query = Query::parse(uri.query())?;
+    let query = Query::parse(uri.query().filter(|_| !ignores_query(uri, headers)))?;
     for name in OPTIONS {
         query.given(name).map_or(Ok(()), |value| options.set(name, &value)).map_err(Problem::invalid)?;
     }

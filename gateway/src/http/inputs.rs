@@ -3,10 +3,11 @@
 //! nothing. Headers that are unknown here pass, as HTTP requires.
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
+use super::bulk;
 use super::problem::{Problem, Result};
 use super::query::{CACHE_BUSTER, members};
 use super::routes::ROUTES;
@@ -44,7 +45,7 @@ pub(super) enum Content {
 /// The middleware.
 pub(super) async fn check(State(inputs): State<&'static Inputs>, request: Request, next: Next) -> Response {
     let checked = inputs.check_headers(request.method(), request.headers());
-    let warning = match checked.and_then(|()| inputs.check_query(request.uri().query())) {
+    let warning = match checked.and_then(|()| inputs.check_query(request.uri(), request.headers())) {
         Ok(warning) => warning,
         Err(problem) => return problem.into_response(),
     };
@@ -77,14 +78,16 @@ impl Inputs {
     }
 
     /// Returns the warning about the first parameter that is ignored.
-    fn check_query(&self, query: Option<&str>) -> Result<Option<HeaderValue>> {
+    fn check_query(&self, uri: &Uri, headers: &HeaderMap) -> Result<Option<HeaderValue>> {
+        let is_load = self.parameters == bulk::OPTIONS.as_slice();
+        let may_ignore = self.was_lenient && (!self.writes || (is_load && bulk::ignores_query(uri, headers)));
         let mut warning = None;
-        for (name, _) in members(query) {
+        for (name, _) in members(uri.query()) {
             if self.parameters.contains(&name) || (self.was_lenient && name == CACHE_BUSTER) {
                 continue;
             }
             // The sender of another route's parameter expects its effect.
-            if !self.was_lenient || self.writes || ROUTES.iter().any(|(_, _, it)| it.parameters.contains(&name)) {
+            if !may_ignore || ROUTES.iter().any(|(_, _, it)| it.parameters.contains(&name)) {
                 return Err(Problem::invalid(match self.parameters {
                     [] => format!("unknown query parameter {name:?}; this request accepts no query parameters"),
                     known => format!("unknown query parameter {name:?}; expected one of {}", known.join(", ")),

@@ -53,6 +53,8 @@ const EXPORT: Inputs = Inputs::read(&["prefix", "start", "end", "at"]);
 const CHANGES: Inputs = Inputs::read(&["prefix", "from", "positions"]);
 const SHOW: Inputs = Inputs::read(&[]).lenient();
 const ADMINISTER: Inputs = Inputs::write(&[]).lenient();
+/// A repeated creation has the same effect, so the key needs no record.
+const CREATE: Inputs = ADMINISTER.headers(&[IDEMPOTENCY_KEY]);
 
 /// All routes, each with one method. `openapi.json` describes them.
 pub(super) static ROUTES: &[(&str, Route, Inputs)] = &[
@@ -65,11 +67,11 @@ pub(super) static ROUTES: &[(&str, Route, Inputs)] = &[
     ("/timestamp", || post(txn::timestamp), SHOW),
     ("/load", || post(bulk::load), LOAD),
     ("/export", || get(bulk::export), EXPORT),
-    ("/accounts/{account}", || put(accounts::put), ADMINISTER),
+    ("/accounts/{account}", || put(accounts::put), CREATE),
     ("/accounts/{account}", || delete(accounts::delete), ADMINISTER),
     ("/accounts/{account}/buckets", || get(buckets::list), SHOW),
     ("/accounts/{account}/buckets/{bucket}", || get(buckets::get), SHOW),
-    ("/accounts/{account}/buckets/{bucket}", || put(buckets::put), ADMINISTER.content(Content::Parsed)),
+    ("/accounts/{account}/buckets/{bucket}", || put(buckets::put), CREATE.content(Content::Parsed)),
     ("/accounts/{account}/buckets/{bucket}", || delete(buckets::delete), ADMINISTER),
     ("/accounts/{account}/buckets/{bucket}/kv", || get(many_keys::list), LIST),
     ("/accounts/{account}/buckets/{bucket}/kv/{*key}", || get(one_key::get), GET_KEY),

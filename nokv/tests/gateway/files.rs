@@ -83,8 +83,9 @@ fn a_late_invalid_line_is_named_with_what_was_written() {
     assert_eq!(served.ask("GET", "/export", &[], "").chunks().split_inclusive(|byte| *byte == b'\n').count(), 2_500);
 
     let (lines, pair) = ("Content-Type: application/x-ndjson", r#"{"key":"a","value":"1"}"#);
-    assert_eq!(served.ask("POST", "/load?_=1", &[lines], pair).status, 200);
-    for query in ["trace=1", "prefix=a&trace=1", "ttl=5", "key="] {
+    assert_eq!(served.ask("POST", "/load?trace=1", &[lines], pair).status, 200, "release 0.2 ignores the query");
+    assert_eq!(served.ask("POST", "/load?trace=1", &[CSV], "key,value\na,1").status, 400);
+    for query in ["prefix=a&trace=1", "ttl=5", "key="] {
         assert_eq!(served.ask("POST", &format!("/load?{query}"), &[lines], pair).status, 400, "{query}");
     }
     let large = served.ask("POST", "/load", &[CSV], format!("key,value\na,{}", "x".repeat((4 << 20) + 1)));

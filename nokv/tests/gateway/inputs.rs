@@ -56,6 +56,10 @@ impl Operation {
         !["/kv", "/kv/a", "/export", "/changes"].contains(&self.route())
     }
 
+    fn ignores_unknown_parameters(&self) -> bool {
+        self.ignored_its_query_in_0_4() && (!self.writes() || self.route() == "/load")
+    }
+
     /// Sends a request that is valid except for `query` and `headers`.
     fn ask(&self, served: &Served, query: &str, headers: &[&str]) -> Answer {
         let body = match self.route() {
@@ -95,7 +99,7 @@ fn every_route_rejects_what_it_does_not_declare_and_changes_nothing() {
             let said = if operation.path == "/kv" || operation.path == "/load" { "" } else { name.as_str() };
             operation.rejects(&served, (&format!("?{name}=1"), &[]), said);
         }
-        if operation.writes() || !operation.ignored_its_query_in_0_4() {
+        if !operation.ignores_unknown_parameters() {
             operation.rejects(&served, ("?nonsense=1", &[]), "nonsense");
         }
         let is_value = operation.route() == "/kv/a";
@@ -132,10 +136,13 @@ fn every_route_accepts_what_cannot_change_its_meaning() {
         if !operation.writes() {
             headers.extend(["If-None-Match: \"1\"", "If-Match: *", "Idempotency-Key: 1", "Range: bytes=0-"]);
         }
+        if operation.method == "PUT" && operation.route() != "/kv/a" {
+            headers.push("Idempotency-Key: 1");
+        }
         let answer = operation.ask(&served, query, &headers);
         let shown = format!("{} {}", operation.method, operation.path);
         assert!(answer.status < 300 && answer.header("warning").is_empty(), "{shown}: {}", answer.text());
-        if !operation.writes() && operation.ignored_its_query_in_0_4() {
+        if operation.ignores_unknown_parameters() {
             let answer = operation.ask(&served, "?trace=%", &[]);
             assert!(answer.status < 300 && answer.header("warning").contains("trace"), "{shown}: {}", answer.head);
         }

@@ -70,21 +70,28 @@ impl Client {
         loop {
             while in_flight.len() < self.inner.options.concurrency.max(1) {
                 let Some(batch) = waiting.pop() else { break };
-                in_flight.push(send(batch));
+                in_flight.push(self.batches_after(Box::pin(send(batch))));
             }
-            let Some(step) = in_flight.next().await else { return outcome };
-            let batched = match step {
-                Ok(Step::Done) => Ok(()),
-                Ok(Step::Again(items, budget)) => self.batch(items, &budget, &mut waiting).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = batched {
-                if on_error == OnError::Stop {
-                    return Err(error);
-                }
-                outcome = outcome.and(Err(error));
+            match in_flight.next().await {
+                None => return outcome,
+                Some(Ok(batches)) => waiting.extend(batches),
+                Some(Err(error)) if on_error == OnError::Stop => return Err(error),
+                Some(Err(error)) => outcome = outcome.and(Err(error)),
             }
         }
+    }
+
+    /// Awaits a batch, and returns the batches that must be sent again. Splitting may wait for a lookup that another
+    /// batch has begun, so the other batches must be polled in the meantime.
+    async fn batches_after<T, S>(&self, sent: S) -> Result<Vec<Batch<T>>>
+    where
+        T: Located,
+        S: Future<Output = Result<Step<T>>>,
+    {
+        let mut batches = Vec::new();
+        let Step::Again(items, budget) = sent.await? else { return Ok(batches) };
+        self.batch(items, &budget, &mut batches).await?;
+        Ok(batches)
     }
 
     /// Splits `items` into batches that each fit one region and one request. The batches are appended in reverse key

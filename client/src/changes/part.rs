@@ -136,6 +136,7 @@ impl Part {
 
 /// Learns from the end of a stream, and pauses before the next one.
 async fn recover(client: &Client, route: &Route, failure: Failure, budget: &mut Budget) -> Result<()> {
+    budget.note_store(route.peer.store_id);
     let store = route.peer.store_id;
     let verdict = match failure {
         Failure::Region(error) => {

@@ -15,6 +15,7 @@ use nokv_proto::metapb::Peer;
 use super::budget::{Budget, Wait};
 use super::call::Call;
 use super::leader_watch::LATE;
+use super::retry_tokens::PLACEMENT;
 use super::router::{Route, Verdict};
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -47,15 +48,15 @@ impl Client {
         call: C,
         budget: &mut Budget,
     ) -> Result<Option<C::Response>> {
-        let inner = &self.inner;
+        let (inner, nokv_export_ts) = (&self.inner, self.export_ts.0);
         budget.check()?;
         let nokv_history = if C::NAMES_HISTORY { self.pinned_history(budget).await? } else { 0 };
         let full_timeout = inner.options.timeout_for(call.bytes()).saturating_mul(self.patience);
         let timeout = budget.request_timeout(full_timeout);
-        let nokv_export_ts = self.export_ts.0;
         let (nokv_awaits_standby, disk_full_opt) = (!self.lets_stores_wait, self.on_full_disk.into());
         let context = Context { nokv_awaits_standby, disk_full_opt, nokv_history, nokv_export_ts, ..route.context() };
         let call = call.with_context(context);
+        budget.note_store(route.peer.store_id);
         let verdict = match self.response(route, call.send(inner.rpc.as_ref(), &route.address), timeout).await {
             Err(NoResponse::Replaced(leader)) => {
                 budget.note(format!(
@@ -114,7 +115,7 @@ impl Client {
     /// Records that a peer served a request or a subscription.
     pub(crate) fn succeeded(&self, route: &Route) {
         self.inner.router.succeeded(route);
-        self.inner.shared.retry_tokens.earn();
+        self.inner.shared.retry_tokens.earn(route.peer.store_id);
     }
 
     /// Handles a request that received no response. Some errors suggest that another program is listening at the
@@ -300,7 +301,7 @@ impl Client {
             match tokio::time::timeout(timeout, self.inner.oracle.timestamps(count)).await {
                 Ok(Ok(Timestamp::ZERO)) => return Err(Error::Protocol("timestamp oracle: returned 0".to_owned())),
                 Ok(Ok(timestamp)) => {
-                    self.inner.shared.retry_tokens.earn();
+                    self.inner.shared.retry_tokens.earn(PLACEMENT);
                     if self.accepts(before, timestamp, budget).await? {
                         return Ok(timestamp);
                     }

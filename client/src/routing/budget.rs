@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::retry_tokens::RetryTokens;
+use super::retry_tokens::{PLACEMENT, RetryTokens};
 use crate::error::{Error, InvalidInput, Result};
 use crate::refusal::{THIS_CLIENT, rejected_credentials};
 use crate::stats::Counters;
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(seed: u64, fault: Option<InvalidInput>) -> Arc<Self> {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        Arc::new(Shared { random, counters: Counters::default(), retry_tokens: RetryTokens::full(), fault })
+        Arc::new(Shared { random, counters: Counters::default(), retry_tokens: RetryTokens::default(), fault })
     }
 
     /// Returns a random duration between half of `full` and `full`.
@@ -93,6 +93,9 @@ pub(crate) struct Budget {
     /// The tagged reason, if the last error shows that no node accepts this client's credentials.
     rejection: Option<String>,
     may_have_run: bool,
+    /// The store of the last request, whose tokens a retry takes.
+    store_id: u64,
+    needs_tokens: bool,
     first_seen: BTreeMap<Timestamp, Instant>,
 }
 
@@ -109,6 +112,8 @@ impl Budget {
             last: None,
             rejection: None,
             may_have_run: false,
+            store_id: PLACEMENT,
+            needs_tokens: true,
             first_seen: BTreeMap::new(),
         }
     }
@@ -127,6 +132,17 @@ impl Budget {
     /// fixed cap could prevent a large response from ever arriving over a slow network.
     pub(crate) fn request_timeout(&self, first: Duration) -> Duration {
         first.saturating_mul(1 << self.timeouts.min(16)).min(self.remaining())
+    }
+
+    /// Records the store that a request is sent to.
+    pub(crate) fn note_store(&mut self, store_id: u64) {
+        self.store_id = store_id;
+    }
+
+    /// Lets all further retries proceed without [`RetryTokens`]. Delaying a commit, a rollback or a heartbeat would
+    /// leave locks behind, or leave the outcome of a transaction unknown.
+    pub(crate) fn exempt_from_tokens(&mut self) {
+        self.needs_tokens = false;
     }
 
     /// Records that a request timed out.
@@ -209,10 +225,11 @@ impl Budget {
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        if times > 0 && matches!(wait, Wait::Network | Wait::Busy | Wait::Oracle) {
+        if self.needs_tokens && times > 0 && matches!(wait, Wait::Network | Wait::Busy | Wait::Oracle) {
             // Operations poll instead of queuing, so that a retry never waits behind all retries of a failed region.
             let mut full = Duration::from_millis(longest);
-            while !self.remaining().is_zero() && !self.shared.retry_tokens.take() {
+            let store_id = if wait == Wait::Oracle { PLACEMENT } else { self.store_id };
+            while !self.remaining().is_zero() && !self.shared.retry_tokens.take(store_id) {
                 tokio::time::sleep(self.shared.jitter(full).min(self.remaining())).await;
                 full = TOKEN_PAUSE_MAX.min(2 * full);
             }
@@ -281,6 +298,23 @@ mod tests {
         budget.note_unreachable("placement: [unauthenticated] blah");
         let error = budget.back_off(Wait::Oracle, Duration::ZERO).await.unwrap_err();
         assert_eq!(error.to_string(), "authentication failed: placement: blah");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_bucket_delays_neither_other_stores_nor_exempt_operations() {
+        for (store_id, is_exempt, is_delayed) in [(1, false, true), (2, false, false), (1, true, false)] {
+            let shared = Shared::new(7, None);
+            let mut budget = Budget::new("test", Duration::from_secs(60), &shared);
+            budget.note_store(store_id);
+            if is_exempt {
+                budget.exempt_from_tokens();
+            }
+            budget.back_off(Wait::Busy, Duration::ZERO).await.unwrap();
+            while shared.retry_tokens.take(1) {}
+            // A pause of zero leaves no time for a refill.
+            let retry = budget.pause(Wait::Busy, Duration::ZERO, Duration::ZERO);
+            assert_eq!(futures_util::future::poll_immediate(retry).await.is_none(), is_delayed);
+        }
     }
 
     #[tokio::test(start_paused = true)]

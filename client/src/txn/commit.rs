@@ -44,6 +44,7 @@ impl Client {
         bound: Timestamp,
         budget: &mut Budget,
     ) -> Result<PrimaryCommitted> {
+        budget.exempt_from_tokens();
         let committed = self.try_commit_primary(transaction, bound, budget).await;
         match committed {
             Err(error)
@@ -204,6 +205,7 @@ impl Client {
         error_of: fn(C::Response) -> Option<Box<kvrpcpb::KeyError>>,
     ) -> Result<Step<LocatedKey>> {
         let Batch { route, items, mut budget } = batch;
+        budget.exempt_from_tokens();
         let request = request(items.iter().map(|key| key.user.clone()).collect());
         let Some(response) = self.attempt(&route, request, &mut budget).await? else {
             return Ok(Step::Again(items, budget));

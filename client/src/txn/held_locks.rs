@@ -140,6 +140,7 @@ impl Client {
             ..Default::default()
         };
         let mut budget = self.budget("heartbeat");
+        budget.exempt_from_tokens();
         let (_, response) = self.call(Key::encode(primary).as_encoded(), &request, &mut budget).await?;
         Ok(response.error.is_none())
     }
@@ -154,6 +155,7 @@ impl Client {
         let keys: Vec<LocatedKey> = keys.into_iter().map(LocatedKey::from).collect();
         let send = |batch: Batch<LocatedKey>| async move {
             let Batch { route, items, mut budget } = batch;
+            budget.exempt_from_tokens();
             let request = kvrpcpb::PessimisticRollbackRequest {
                 keys: items.iter().map(|key| key.user.clone()).collect(),
                 start_version: start_ts.0,

@@ -40,6 +40,7 @@ impl Client {
         let work = async move {
             if let Some(primary) = deciding {
                 let mut budget = client.budget("clean-up");
+                budget.exempt_from_tokens();
                 if client.decide(start_ts, &primary, &mut budget).boxed().await? != TxnOutcome::RolledBack {
                     return Ok(());
                 }

@@ -13,8 +13,10 @@ use tokio::time::{Instant, timeout_at};
 const TAKEOVER_AFTER: Duration = Duration::from_secs(1);
 
 /// The lookups in progress, by key.
-pub(super) struct Lookups<K, V>(Mutex<BTreeMap<K, Pending<V>>>);
+#[derive(Debug)]
+pub(crate) struct Lookups<K, V>(Mutex<BTreeMap<K, Pending<V>>>);
 
+#[derive(Debug)]
 struct Pending<V> {
     began: Instant,
     takeover: Instant,
@@ -23,7 +25,7 @@ struct Pending<V> {
 
 /// The result of a lookup.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome<V> {
+pub(crate) enum Outcome<V> {
     /// The result of the caller's own lookup.
     Own(V),
     /// The result of another caller's lookup, possibly for another key.
@@ -43,7 +45,7 @@ impl<K, V> Default for Lookups<K, V> {
 
 impl<K: Ord + Clone, V: Clone> Lookups<K, V> {
     /// Waits for a lookup in progress whose key is within `near`, or else runs `look_up`. `near` must contain `key`.
-    pub(super) async fn share(
+    pub(crate) async fn share(
         &self,
         key: K,
         near: (Bound<K>, Bound<K>),

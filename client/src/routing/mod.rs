@@ -17,7 +17,7 @@ pub(crate) mod call;
 pub(crate) mod directory;
 pub(crate) mod discover;
 pub(crate) mod leader_watch;
-mod lookups;
+pub(crate) mod lookups;
 pub(crate) mod pause;
 pub(crate) mod region_cache;
 mod retry_tokens;

@@ -29,6 +29,8 @@ use crate::rpc::RpcError;
 
 /// The maximum number of regions that one prefetch request loads.
 const PREFETCHED_REGIONS: i32 = 1_024;
+/// A caller that has waited this long for the lookup of another region looks up its own key.
+const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 
 /// The result of a directory lookup.
 type Found<T> = std::result::Result<Option<T>, String>;
@@ -373,8 +375,9 @@ impl Router {
     }
 
     /// Returns the region of `key` from the cache or, on a miss, from the directory. All keys in one gap of the cache
-    /// may belong to one region, so a gap has one lookup at a time.
+    /// may belong to one region, so a gap has one lookup at a time, unless lookups are slow.
     async fn region(&self, key: &[u8], budget: &Budget) -> Found<CachedRegion> {
+        let mut is_slow = false;
         loop {
             let number = self.forget_if_recovered(self.recovery_number.load(Ordering::Acquire));
             let gap = {
@@ -384,9 +387,11 @@ impl Router {
                 }
                 regions.gap(key)
             };
+            let (own, began) = (Bytes::copy_from_slice(key), tokio::time::Instant::now());
+            let near = if is_slow { (Included(own.clone()), Included(own.clone())) } else { gap };
             let look_up = async { (number, self.look_up_region(key).await) };
             // The futures are boxed so that they do not enlarge operations that find their region in the cache.
-            match Box::pin(self.region_lookups.share(Bytes::copy_from_slice(key), gap, look_up)).await {
+            match Box::pin(self.region_lookups.share(own, near, look_up)).await {
                 Outcome::Own((_, found)) | Outcome::Shared((_, found @ Err(_))) => return found,
                 // Another key has no region. Waiting for more such lookups could starve a key that has one.
                 Outcome::Shared((_, Ok(None))) => return Box::pin(self.look_up_region(key)).await,
@@ -396,7 +401,7 @@ impl Router {
                     return Ok(Some(cached));
                 }
                 Outcome::Shared(_) if budget.remaining().is_zero() => return Err(budget.last()),
-                Outcome::Shared(_) => {}
+                Outcome::Shared(_) => is_slow = began.elapsed() >= SLOW_LOOKUP,
             }
         }
     }

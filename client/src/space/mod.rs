@@ -19,6 +19,7 @@ pub(crate) mod sweep;
 pub(crate) mod views;
 
 use std::fmt::Display;
+use std::ops::Bound::Unbounded;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,7 @@ use crate::error::{Error, InvalidInput, Result};
 use crate::history_pin::HistoryPin;
 use crate::read::scan::{Pair, ScanRange};
 use crate::refusal::{Refusal, THIS_CLIENT};
+use crate::routing::lookups::{Lookups, Outcome};
 use crate::txn::mutation::Mutation;
 use crate::txn::transaction::Transaction;
 
@@ -59,6 +61,8 @@ pub struct Space {
     opened_as: Bytes,
     /// The last time that it was there, and in which history.
     seen: Arc<Mutex<(Instant, HistoryPin)>>,
+    /// The read of the record that is in progress.
+    refreshes: Arc<Lookups<(), Result<()>>>,
 }
 
 impl Client {
@@ -280,8 +284,13 @@ impl Space {
 
     /// True if the space was seen recently and in the history that `user` is in, so that it need not be looked up.
     pub(crate) fn is_trusted(&self, user: &Client) -> bool {
+        self.is_trusted_at(Instant::now(), user)
+    }
+
+    /// The same for an operation that began at `began`.
+    fn is_trusted_at(&self, began: Instant, user: &Client) -> bool {
         let seen = self.seen.lock();
-        seen.0.elapsed() < TRUSTED && user.is_in_history(&seen.1) && self.is_at_home(user, &seen.1)
+        began < seen.0 + TRUSTED && user.is_in_history(&seen.1) && self.is_at_home(user, &seen.1)
     }
 
     /// True if `user` is known to be a client of the cluster in which the space was seen under `pin`.
@@ -299,7 +308,31 @@ impl Space {
         if self.is_trusted(user) {
             return Ok(());
         }
-        Box::pin(self.record_for(user)).await.map(drop)
+        Box::pin(self.refresh(user)).await
+    }
+
+    /// Reads the record, or waits for another caller's read. A read that is in progress may have begun too early for
+    /// this caller, but the next read cannot.
+    async fn refresh(&self, user: &Client) -> Result<()> {
+        let began = Instant::now();
+        for _ in 0..2 {
+            match self.refreshes.share((), (Unbounded, Unbounded), self.check_record(began, user)).await {
+                Outcome::Own(checked) => return checked,
+                Outcome::Shared(_) if self.is_trusted_at(began, user) => return Ok(()),
+                Outcome::Shared(Ok(())) => {}
+                Outcome::Shared(Err(error)) if began.elapsed() >= self.client.deadline() => return Err(error),
+                // The other caller may have had an earlier deadline or another client.
+                Outcome::Shared(Err(_)) => break,
+            }
+        }
+        self.check_record(began, user).await
+    }
+
+    /// Reads the record within the deadline of an operation that began at `began`.
+    async fn check_record(&self, began: Instant, user: &Client) -> Result<()> {
+        let client = self.client.with_deadline(self.client.deadline().saturating_sub(began.elapsed()));
+        let space = Space { client, ..self.clone() };
+        Box::pin(space.record_for(user)).await.map(drop)
     }
 
     /// Its newest record, if the cluster of `user` has it too. In another cluster its id may be that of another space.
@@ -364,7 +397,10 @@ impl Space {
         match record {
             // Another cluster may have the same name and id with other options.
             Some(record) if open::decode(&self.name, &record)? == open::decode(&self.name, &self.opened_as)? => {
-                *self.seen.lock() = (now, pin);
+                let mut seen = self.seen.lock();
+                if now >= seen.0 {
+                    *seen = (now, pin);
+                }
                 Ok(record)
             }
             _ => Err(Refusal::SpaceDropped { name: self.name.to_string() }.into()),

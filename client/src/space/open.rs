@@ -156,6 +156,7 @@ impl Client {
             is_two_way,
             opened_as: Bytes::copy_from_slice(record),
             seen: Arc::new(Mutex::new(seen)),
+            refreshes: Arc::default(),
         })
     }
 }

@@ -19,6 +19,7 @@ const LOOKUP_TIME: Duration = Duration::from_millis(50);
 /// A slow directory that counts its lookups.
 struct Counted {
     directory: StaticDirectory,
+    time: Duration,
     regions: AtomicUsize,
     addresses: AtomicUsize,
 }
@@ -27,7 +28,7 @@ impl RegionDirectory for Counted {
     fn region<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Located>, DirectoryError>> {
         self.regions.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            sleep(LOOKUP_TIME).await;
+            sleep(self.time).await;
             self.directory.region(key).await
         })
     }
@@ -61,7 +62,7 @@ async fn ten_thousand_first_calls_look_up_each_region_at_most_twice() {
         let cluster = Arc::new(Cluster::new());
         (1..regions).for_each(|number| cluster.split(&format!("k{:05}", number * 100), 10 + number as u64));
         let directory = StaticDirectory::new(cluster.topology());
-        let counted = Arc::new(Counted { directory, regions: AtomicUsize::new(0), addresses: AtomicUsize::new(0) });
+        let counted = Arc::new(Counted { directory, time: LOOKUP_TIME, regions: 0.into(), addresses: 0.into() });
         let client = Client::new(cluster.clone(), cluster, counted.clone(), Options::default());
         let began = Instant::now();
         assert_eq!(failed_gets(&client, 10_000).await.first(), None);
@@ -69,6 +70,32 @@ async fn ten_thousand_first_calls_look_up_each_region_at_most_twice() {
         assert!(lookups.0 <= 2 * regions && lookups.1 <= 3, "{lookups:?} lookups for {regions} regions on 3 stores");
         assert!(began.elapsed() < 40 * LOOKUP_TIME, "regions are loaded concurrently: {:?}", began.elapsed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_lookups_of_different_regions_run_concurrently() {
+    let cluster = Arc::new(Cluster::new());
+    (1..100).for_each(|number| cluster.split(&format!("k{number:05}"), 10 + number));
+    let (directory, time) = (StaticDirectory::new(cluster.topology()), Duration::from_millis(800));
+    let counted = Arc::new(Counted { directory, time, regions: 0.into(), addresses: 0.into() });
+    let client = Client::new(cluster.clone(), cluster, counted, Options::default());
+    let began = Instant::now();
+    assert_eq!(failed_gets(&client, 100).await.first(), None);
+    assert!(began.elapsed() < 3 * time, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_reads_of_the_record_of_a_space_are_shared() {
+    let cluster = Cluster::new();
+    let space = cluster.client().space("space").await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    cluster.fail(Fault::always("KvGet", Effect::SlowReply(Duration::from_millis(1_200))));
+    cluster.take_trace();
+    let puts = (0..100).map(|number| space.put(format!("k{number}"), "1"));
+    futures_util::future::try_join_all(puts).await.unwrap();
+    // One caller repeats the read after a second.
+    let reads = cluster.take_trace().iter().filter(|line| line.contains("KvGet")).count();
+    assert!((1..=2).contains(&reads), "{reads} reads");
 }
 
 #[tokio::test(start_paused = true)]

@@ -329,6 +329,9 @@ impl Client {
 
     /// Waits until all background work (commits of secondary keys, rollbacks) is done. Call this before the process
     /// exits, so that no locks are left for other clients to resolve.
+    ///
+    /// Background work runs on the runtime of the operation that started the work. If that is an idle current-thread
+    /// runtime, this method waits until that runtime runs again or is dropped. Drain before leaving such a runtime.
     pub async fn drain(&self) {
         self.inner.background.drained().await;
     }

@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(25);
 pub struct PlacementOracle {
     queue: OracleQueue<LeaderTransport>,
     link: PlacementLink,
-    has_repeated: Arc<AtomicBool>,
+    is_standby: Arc<AtomicBool>,
     history: Arc<AtomicU64>,
     last_failure: Arc<Mutex<Option<OracleError>>>,
 }
@@ -57,13 +57,14 @@ impl PlacementOracle {
             open: None,
             last_failure: Arc::default(),
             accepts_repeat,
-            has_repeated: Arc::default(),
+            has_repeated: false,
+            is_standby: Arc::default(),
             history: Arc::default(),
         };
         Self {
             link: transport.link.clone(),
             last_failure: transport.last_failure.clone(),
-            has_repeated: transport.has_repeated.clone(),
+            is_standby: transport.is_standby.clone(),
             history: transport.history.clone(),
             queue: OracleQueue::new(transport),
         }
@@ -76,7 +77,7 @@ impl TimestampOracle for PlacementOracle {
     }
 
     fn is_standby(&self) -> bool {
-        self.has_repeated.load(Ordering::Relaxed)
+        self.is_standby.load(Ordering::Relaxed)
     }
 
     fn history(&self) -> u64 {
@@ -127,7 +128,10 @@ struct LeaderTransport {
     last_failure: Arc<Mutex<Option<OracleError>>>,
     accepts_repeat: bool,
     history: Arc<AtomicU64>,
-    has_repeated: Arc<AtomicBool>,
+    /// Describes this transport's last response. A clone receives other responses, and must not change the flag.
+    has_repeated: bool,
+    /// Describes the last response of any clone.
+    is_standby: Arc<AtomicBool>,
 }
 
 impl Clone for LeaderTransport {
@@ -136,7 +140,7 @@ impl Clone for LeaderTransport {
             link: self.link.clone(),
             open: None,
             last_failure: self.last_failure.clone(),
-            has_repeated: self.has_repeated.clone(),
+            is_standby: self.is_standby.clone(),
             history: self.history.clone(),
             ..*self
         }
@@ -167,7 +171,7 @@ impl OracleTransport for LeaderTransport {
     }
 
     fn has_repeated(&self) -> bool {
-        self.has_repeated.load(Ordering::Relaxed)
+        self.has_repeated
     }
 }
 
@@ -197,7 +201,8 @@ impl LeaderTransport {
                 self.open = Some((leader, stream));
                 // A standby that has no timestamp yet reports an error in the header.
                 let has_none = self.accepts_repeat && answer.header.as_ref().is_some_and(|it| it.error.is_some());
-                self.has_repeated.store(answer.repeated || has_none, Ordering::Relaxed);
+                self.has_repeated = answer.repeated || has_none;
+                self.is_standby.store(self.has_repeated, Ordering::Relaxed);
                 Ok(first_of(&answer, count).inspect(|_| self.history.store(answer.nokv_history, Ordering::Relaxed)))
             }
             Err(status) => {

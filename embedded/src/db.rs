@@ -194,10 +194,7 @@ impl<E: Engine> Db<E> {
     /// [`Error::Disk`].
     pub fn persist(&self) -> Result<()> {
         let store = self.store();
-        // Without unsynced commits this writes nothing, so a transaction that has only read can end in any process.
-        if store.syncs.has_unsynced() {
-            store.check_process()?;
-        }
+        store.check_process()?;
         store.syncs.sync_all(&store.engine)
     }
 
@@ -279,5 +276,12 @@ mod tests {
         assert_eq!(db.close(), Err(Error::Forked));
         assert_eq!(engine.unsynced_batches(), unsynced);
         assert!(store.upgrade().is_some(), "the engine must not be dropped");
+    }
+
+    #[test]
+    fn a_forked_child_cannot_persist_even_without_unsynced_commits() {
+        let mut db = Db::unkept(MemoryEngine::new()).unwrap();
+        Arc::get_mut(&mut Arc::get_mut(&mut db.owner).unwrap().store).unwrap().process_id += 1;
+        assert_eq!(db.persist(), Err(Error::Forked));
     }
 }

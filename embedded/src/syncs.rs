@@ -102,11 +102,6 @@ impl Syncs {
         Ok(())
     }
 
-    /// True if a commit has been written and is not on disk yet.
-    pub(crate) fn has_unsynced(&self) -> bool {
-        self.state.lock().synced < self.written.load(Ordering::SeqCst)
-    }
-
     /// Returns once everything that was written before this call is on disk.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """The house rules that neither rustfmt nor clippy knows, checked over every Rust, Python and shell file.
+Also checks the links in Markdown files, and the pages of the manual that other files name.
 
 Prints one line for each breach (path:line: what) and ends with status 1 if there was any. Reads only.
 Usage: scripts/tidy.py [ROOT]
@@ -8,7 +9,10 @@ Usage: scripts/tidy.py [ROOT]
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+from urllib.parse import unquote
 
 FILE_LINES = 600
 FUNCTION_LINES = 70
@@ -50,17 +54,19 @@ STRAY_IGNORE = re.compile(r"#\[ignore\s*\]")
 
 def main(root):
     breaches = []
-    files = source_files(root)
+    everything = repository_files(root)
+    files = [path for path in everything if path.suffix in SUFFIXES]
     for path in files:
         text = (root / path).read_text(encoding="utf-8")
         breaches += check_file(path, text)
     breaches += check_reached(root, files)
+    breaches += check_links(root, everything)
     for path, line, what in breaches:
         print(f"{path}:{line}: {what}")
     return 1 if breaches else 0
 
 
-def source_files(root):
+def repository_files(root):
     """Every file that is, or would be, under version control; without git, every file outside target folders."""
     listed = subprocess.run(
         ["git", "-C", str(root), "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
@@ -70,7 +76,7 @@ def source_files(root):
         names = [Path(name) for name in listed.stdout.split("\0") if name]
     else:
         names = [p.relative_to(root) for p in root.rglob("*") if "target" not in p.relative_to(root).parts]
-    return sorted(p for p in set(names) if p.suffix in SUFFIXES and (root / p).is_file())
+    return sorted(p for p in set(names) if (root / p).is_file())
 
 
 def check_file(path, text):
@@ -195,6 +201,61 @@ def declared_modules(file: Path, folder: Path) -> list[tuple[Path, Path]]:
         else:
             own = folder / module[1]
             found += [(own.with_suffix(".rs"), own), (own / "mod.rs", own)]
+    return found
+
+
+FENCED_CODE = re.compile(r"^ *(```+|~~~+).*?^ *\1", re.MULTILINE | re.DOTALL)
+INLINE_CODE = re.compile(r"(`+).+?\1")
+LINK = re.compile(r'(?:\]\(|^\[[^\]^]+\]: +|\b(?:src|href)=")([^\s)"]+)', re.MULTILINE)
+URL = re.compile(r"\b[a-z][a-z+]*://\S+|\bmailto:\S+")
+MANUAL_PAGE = re.compile(r"(?<![\w-])(docs/[\w/-]+\.md(?:#[\w-]+)?)")
+
+
+def check_links(root: Path, files: list[Path]) -> list[tuple[Path, int, str]]:
+    """Every relative link in a Markdown file resolves, and so does every page of the manual that another file names."""
+    anchors_of = cache(lambda page: anchors(page.read_text(encoding="utf-8")))
+    breaches = []
+    for path in files:
+        text = (root / path).read_text(encoding="utf-8", errors="replace")
+        base = root / path.parent if path.suffix == ".md" else root
+        for line, link in links(text, is_markdown=path.suffix == ".md"):
+            name, _, anchor = unquote(link).partition("#")
+            target = (base / name if name else root / path).resolve()
+            if not target.exists():
+                breaches.append((path, line, f"broken link {link}: the file does not exist"))
+            elif anchor and target.suffix == ".md" and anchor not in anchors_of(target):
+                breaches.append((path, line, f"broken link {link}: the page has no such heading"))
+    return breaches
+
+
+def links(text: str, is_markdown: bool) -> Iterator[tuple[int, str]]:
+    """The line and target of each relative link in Markdown, or of each path of a manual page in other text."""
+    if is_markdown:
+        text = INLINE_CODE.sub("", without_code_blocks(text))
+    elif ".md" not in text:
+        return
+    text = URL.sub(")", text)
+    for found in (LINK if is_markdown else MANUAL_PAGE).finditer(text):
+        yield text.count("\n", 0, found.start()) + 1, found[1]
+
+
+def without_code_blocks(page: str) -> str:
+    """The page with empty lines in place of its fenced code blocks."""
+    return FENCED_CODE.sub(lambda block: "\n" * block[0].count("\n"), page)
+
+
+def anchors(page: str) -> set[str]:
+    """The page's HTML ids, and the anchors that GitHub derives from its headings."""
+    page = without_code_blocks(page)
+    found = set(re.findall(r'<a (?:id|name)="([^"]+)"', page))
+    for heading in re.findall(r"^#{1,6} +(.+?) *$", page, re.MULTILINE):
+        title = re.sub(r"\]\([^)]*\)", "", heading).lower()
+        anchor = first = re.sub(r"[^\w -]", "", title).replace(" ", "-")
+        repeats = 0
+        while anchor in found:
+            repeats += 1
+            anchor = f"{first}-{repeats}"
+        found.add(anchor)
     return found
 
 

@@ -133,5 +133,45 @@ class ReachedTests(unittest.TestCase):
         self.assertEqual(self.unreached(files), list(files))
 
 
+class Links(unittest.TestCase):
+    # Spelled in pieces, so that the check does not look for these pages in the repository.
+    PAGE, MISSING = "docs" + "/page.md", "docs" + "/missing.md"
+    TEXT = '# Run `nokv txn`, or [not](page.md)\n## Twice\n## Twice\n<a id="old"></a>\n```sh\n# comment\n```\n'
+
+    def broken(self, name: str, text: str) -> list[tuple[int, str]]:
+        with tempfile.TemporaryDirectory() as folder:
+            root, files = Path(folder), {self.PAGE: self.TEXT, name: text}
+            for path, content in files.items():
+                (root / path).parent.mkdir(parents=True, exist_ok=True)
+                (root / path).write_text(content)
+            breaches = tidy.check_links(root, [Path(path) for path in files])
+            return [(line, what.removeprefix("broken link ").split(": ")[0]) for _, line, what in breaches]
+
+    def test_links_resolve_from_the_folder_of_their_page(self) -> None:
+        text = f"[a](../{self.PAGE}) [b](../docs)\n[c]({self.PAGE})\n"
+        self.assertEqual(self.broken("sim/README.md", text), [(2, self.PAGE)])
+
+    def test_anchors_are_headings_or_ids(self) -> None:
+        for anchor in ("run-nokv-txn-or-not", "twice", "twice-1", "old"):
+            self.assertEqual(self.broken("a.md", f"[a]({self.PAGE}#{anchor})"), [])
+        for anchor in ("twice-2", "Twice", "comment"):
+            self.assertEqual(self.broken("a.md", f"[a]({self.PAGE}#{anchor})"), [(1, f"{self.PAGE}#{anchor}")])
+        self.assertEqual(self.broken("a.md", "# Here\n[a](#here) [b](#twice)"), [(2, "#twice")])
+
+    def test_images_and_link_definitions_are_checked(self) -> None:
+        text = '![a](a.png)\n<img src="b.png">\n[c]: c.md\n[`d`](d.md "title")\n'
+        self.assertEqual(self.broken("a.md", text), [(1, "a.png"), (2, "b.png"), (3, "c.md"), (4, "d.md")])
+
+    def test_code_and_urls_are_not_links(self) -> None:
+        text = "`[a](a)` [b](https://example.com/b.md)\n```go\nf[T](c)\n```\n[d](d)\n"
+        self.assertEqual(self.broken("a.md", text), [(5, "d")])
+
+    def test_other_files_name_pages_that_exist(self) -> None:
+        text = f'see {self.PAGE}.\ninclude_str!("../{self.MISSING}")\nhttps://example.com/{self.MISSING}\n'
+        self.assertEqual(self.broken("a/src/lib.rs", text), [(2, self.MISSING)])
+        text = f"runbook: {self.PAGE}#twice\nrunbook: {self.PAGE}#never\n"
+        self.assertEqual(self.broken("rules.yml", text), [(2, f"{self.PAGE}#never")])
+
+
 if __name__ == "__main__":
     unittest.main()

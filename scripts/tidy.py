@@ -21,7 +21,7 @@ SUFFIXES = {".rs", ".py", ".sh"}
 FORBIDDEN_NAMES = re.compile(r"^(util|utils|common|helper|helpers|manager|misc)\.rs$|_impl\.rs$")
 # Spelled in pieces so that this file does not report itself.
 LEFTOVERS = re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX)\b|\b(db" r"g|to" r"do|unimple" r"mented)!\s*\(")
-# Law 12: the pure crate takes time, randomness, files and threads from nowhere.
+# The pure crates take time, randomness, files and threads from nowhere.
 PURE_CRATES = ("access", "percolator", "placement")
 IMPURE = re.compile(r"\bstd::(thread|fs|net|process)\b|\b(SystemTime|Instant)\b|\brand::")
 UNIT_TESTS = re.compile(r"(^|_)tests\.rs$")

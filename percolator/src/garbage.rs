@@ -10,7 +10,7 @@
 //!
 //! Every read, prewrite and status check is at the safe point or above; there everything is as before. (The executor
 //! refuses those from below, and whoever sets the safe point sees to it that no lock from below is left: see
-//! `docs/design/gc.md`.)
+//! `docs/design/transactions.md`.)
 
 use nokv_engine::failpoint::{self, GC_VISIBLE_RECORDS};
 

@@ -1,5 +1,9 @@
 //! Decides whether a remembered position is in a cluster's past. In doubt it is not.
-//! See `docs/design/histories.md`.
+//! See `docs/design/copies.md`.
+//!
+//! A position is valid if its history is in the lineage, and no later history branches below its timestamp. Shortening
+//! the lineage can therefore invalidate a position, but never validate one. A timestamp without a history is invalid if
+//! it lies between the branch and the first timestamp of any history; that test depends on the clocks.
 
 use std::fmt;
 

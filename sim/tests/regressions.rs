@@ -29,7 +29,7 @@ pub fn assert_hit(mark: &'static str, run: impl Fn(u64)) {
         coverage::take().contains(mark).then_some(())
     });
     failpoint::set(None);
-    assert!(found.is_some(), "none of {SEEDS} seeds hits the mark {mark}; see docs/design/testing.md#regression-tests");
+    assert!(found.is_some(), "none of {SEEDS} seeds hits the mark {mark}; see sim/README.md#regression-tests");
 }
 
 #[track_caller]

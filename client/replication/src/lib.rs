@@ -35,7 +35,7 @@
 //! - W advances only after every change up to the new value is applied. W never passes a range deletion or a restore
 //!   until the affected range has been copied again.
 //! - The standby's position advances only with a receipt from the history of the primary that the replicator verified
-//!   (see `docs/design/histories.md`).
+//!   (see `docs/design/copies.md`).
 //! - A phase is stored before its steps run. A change to the record that makes earlier steps unsafe increments the
 //!   epoch. A change is applied only in the epoch in which the change was decided.
 //! - In a switchover, the primary is recorded as a standby before the promotion of the other cluster begins.

@@ -1,5 +1,5 @@
 //! Copies users, roles, tokens and keyspaces. They are applied before the standby's resolved timestamp passes their
-//! changes, and the standby's placement merges them with its own. See `docs/design/metadata.md`.
+//! changes, and the standby's placement merges them with its own. See `docs/design/copies.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

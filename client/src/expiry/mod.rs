@@ -1,4 +1,4 @@
-//! The search for expired entries, in spaces, buckets and Redis databases alike (`docs/design/expiry.md`).
+//! The search for expired entries, in spaces, buckets and Redis databases alike (`docs/design/transactions.md`).
 //! It relies on commit records alone, so writers need not know of it.
 //!
 //! | file | what |

@@ -1,4 +1,4 @@
-//! What long operations share, for NoKV's own programs. `docs/design/jobs.md` describes jobs.
+//! What long operations share, for NoKV's own programs. `docs/design/copies.md` describes jobs.
 //! Which errors are worth a retry is decided in `nokv_proto::errors`.
 //!
 //! | file | what |

@@ -1,6 +1,6 @@
 //! Transactions whose caller supplies both timestamps. In its prewrite response, each store reports the lowest commit
 //! timestamp that is above all earlier reads of the keys. The caller's commit timestamp is used if it is safe on every
-//! store (`docs/design/commit-order.md`).
+//! store (`docs/design/transactions.md`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
 //! Fields of requests that client-go sets and our own client does not: each is honoured or refused.
-//! `docs/design/request-fields.md` lists all of them.
+//! `compat/go/README.md` lists the fields that are rejected or have no effect.
 
 use nokv_proto::kvrpcpb::prewrite_request::ForUpdateTsConstraint;
 use nokv_proto::kvrpcpb::*;

@@ -1,5 +1,5 @@
 //! Recovery of regions that have lost a majority for good: which steps the stores must take, decided from their reports
-//! alone. `docs/design/recovery.md` says why it is safe, and `nokv_raftstore::recovery` executes the steps.
+//! alone. `docs/design/regions.md` says why it is safe, and `nokv_raftstore::recovery` executes the steps.
 //!
 //! ```text
 //!   reports ──► survey ──► next: retire, wait, apply logs, rewrite, create, release ──► steps ──► reports again
@@ -11,6 +11,18 @@
 //!
 //! Nothing is remembered between rounds but how long a region has been waited for, so an interrupted recovery is
 //! continued by running it again.
+//!
+//! # Invariants
+//! - A rewritten region's term and epoch exceed all reported values by 2^20, so clients and placement prefer the new
+//!   region. Recovery number n starts at (n - 1) * 2^30 or above, because the survivor of an earlier recovery may be
+//!   lost before anyone has heard from it.
+//! - A run first claims every store with a new id, and a store executes only the steps of its latest claim. The run
+//!   stops if a report lacks its claim, so two runs never act on different stores. Release 0.3 ignores claims.
+//! - Every store that placement or a surviving region knows must report, or be declared lost. After each report, the
+//!   run checks that scheduling is still paused. Otherwise a range that has moved could be mistaken for lost.
+//! - Recovering a region that still has a majority loses no acknowledged write.
+//! - A released replica stays until its range has all its replicas again, unless a new replica needs the range on that
+//!   store. A second recovery can use the released replica if the survivor is lost.
 
 mod execute;
 mod next;

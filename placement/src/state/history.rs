@@ -1,7 +1,11 @@
-//! The cluster's histories, and the named snapshots that did not survive one. See `docs/design/histories.md`.
+//! The cluster's histories, and the named snapshots that did not survive one. See `docs/design/copies.md`.
 //!
 //! A history is begun in the batch of the change that causes it. Only the leader knows the time, so it dates the
 //! history before it proposes that batch, or when it finds one that an offline command has begun.
+//!
+//! A new leader of placement continues the history only if its process received entries in the previous leader's term
+//! or earlier, and has not been without a leader for 15 seconds since. Starting from old disks restarts the processes,
+//! so a cluster on old disks always begins a new history.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,11 @@
 //! Such a store has broken its promises in Raft, and may have replicas that have moved away. So it is held: it serves
 //! nothing until its current disk returns, or the operator declares the loss.
 //! A receipt that was never offered shows that placement itself has gone back. All stores are held then.
+//!
+//! A held store may have voted before it was checked, so a new history begins when a majority of a region's voters are
+//! held, or on a standby any voter. Old disks are accepted without the operator only if the cluster has one store, or
+//! if all survivors of a running recovery are held. After the loss is declared, placement accepts the next report of
+//! each region even with a lower epoch or term, because splits may have been undone.
 
 use nokv_engine::WriteBatch;
 use nokv_proto::history::Cause;

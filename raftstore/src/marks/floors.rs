@@ -1,5 +1,9 @@
 //! The timestamps from which key ranges can be read, after a change that has left no versions.
 //! Unlike history numbers, they rise only where a read would be wrong, and recoveries keep them.
+//!
+//! The floor of a restore rejects all earlier reads by clients, except that a restore of the whole cluster keeps the
+//! reads up to the restored timestamp. The floor of a range deletion rejects only exports; other readers see what is
+//! left, as in TiKV. The initial copy of a standby removes all floors, because its mark rejects all earlier reads.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use nokv_engine::{KeyRange, failpoint};

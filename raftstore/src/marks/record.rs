@@ -1,5 +1,17 @@
 //! A region's whole record `15`: its marks and, from cluster version 0.4 on, the spans and floors of its keys.
 //! Only steps that release 0.3 lacks begin to record ranges, so apply never asks for the cluster version.
+//!
+//! The stage of a span tells feeds, backups and standbys how to treat a range that a restore has taken offline.
+//!
+//! | phase of the restore | stage | feeds, backups and standbys |
+//! | --- | --- | --- |
+//! | checking | plain | read the range, which may still turn out to have keys |
+//! | writing, removing | hidden | treat the range as empty, as it was before the restore |
+//! | opening | sealed | wait; all regions are sealed before the first opens, so no copy gets only a part |
+//! | ended | restored | find a higher history number, and copy the range again |
+//!
+//! While a whole cluster is restored, the stage is blocked and all copies wait. An empty backup would otherwise become
+//! the newest backup in its location.
 
 use std::ops::Deref;
 use std::sync::Arc;

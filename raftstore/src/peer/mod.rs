@@ -6,6 +6,37 @@
 //!
 //! Each operation has its own file. A write passes through `propose`, `ready` and `applied`, a read without a lease
 //! through `read`, and an incoming Raft message through `step`.
+//!
+//! # Rules for using raft-rs 0.7
+//!
+//! raft-rs trusts its caller, and panics or responds incorrectly if one of these rules is broken.
+//!
+//! - The leader creates a new ReadIndex context for each attempt. With a reused context, a late heartbeat response
+//!   confirms a later read. Each waiter has a deadline, because a leader that has not committed in its term drops the
+//!   request silently.
+//! - Entries, hard state, snapshot metadata and region state are written in one synced batch. A partly written follower
+//!   would panic at every start.
+//! - Regions start with a term and an index above 0, because pre-vote panics at term 0.
+//! - Persistence notifications are neither skipped nor reordered, because an election with unpersisted entries panics.
+//! - The distance between the commit index and the applied index is bounded, because an election loads all unapplied
+//!   entries into memory.
+//! - An append whose entries do not follow the entry that it names is neither sent nor accepted. With `batch_append`,
+//!   raft-rs can build such an append, and the follower would acknowledge entries that it lacks. Appends are also split
+//!   to a maximum size (`parts.rs`).
+//! - A membership change is written together with the commit index. Otherwise a restarted peer could campaign with a
+//!   membership that is several changes old, whose majorities need not overlap the current majorities. The peer acts on
+//!   the change only after its own disk has that commit index (`vouch.rs`).
+//! - After a split, the parent's commit index is written before the log of a new region. Otherwise a crash could leave
+//!   a log whose origin nothing explains. No message removes a replica that has committed entries to apply.
+//! - A store sends a tombstone only to a peer that was not a member when the local peer was removed. Otherwise a
+//!   lagging member would drop entries that it has acknowledged.
+//! - A replica that receives no messages asks the members whether it was removed, because a learner never campaigns.
+//! - The peer id, epoch and region of a message are checked first. A late response to a removed peer would corrupt the
+//!   progress of its successor.
+//! - A follower that has heard from its leader within the election timeout ignores responses of a later term. raft-rs
+//!   would adopt the term and forget the leader, and the follower could then vote during the leader's lease.
+//! - A peer that has the whole log is taken out of the probing state, which never ends in an idle region.
+//! - A proposal that raft-rs drops becomes a retryable error, so that the caller does not wait for its deadline.
 
 mod applied;
 mod apply_progress;

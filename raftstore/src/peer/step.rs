@@ -1,5 +1,5 @@
 //! Validates an incoming Raft message and its envelope before passing the message to raft-rs. raft-rs trusts its input,
-//! and panics or responds incorrectly if a message breaks the rules in `docs/design/invariants.md`.
+//! and panics or responds incorrectly if a message breaks the rules in `peer/mod.rs`.
 
 use nokv_proto::raft_serverpb::RaftMessage;
 use nokv_transport::PeerId;

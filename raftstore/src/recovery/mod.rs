@@ -1,5 +1,5 @@
 //! What a store does to its replicas when their regions have lost a majority for good. `nokv-placement` decides the
-//! steps, and `docs/design/recovery.md` says why they are safe.
+//! steps, and `docs/design/regions.md` says why they are safe.
 //!
 //! ```text
 //!   active ── Retire ──► retired ── ApplyLog ──► retired, log applied ── Rewrite ──► the only member, active

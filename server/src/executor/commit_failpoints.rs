@@ -1,5 +1,5 @@
 //! Names of the bugs that tests plant in the order of reads and commits.
-//! Each leaves out one of the rules of `docs/design/commit-order.md`.
+//! Each leaves out one of the rules of `docs/design/transactions.md`.
 
 /// Reads of single keys are not recorded.
 pub const IGNORE_KEY_READS: &str = "commit below a read of the key";

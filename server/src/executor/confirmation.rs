@@ -1,4 +1,4 @@
-//! The store's part of semi-synchronous replication; see `docs/design/semi-sync.md`. The store *holds* (delays) the
+//! The store's part of semi-synchronous replication; see `docs/design/copies.md`. The store *holds* (delays) the
 //! response to a commit until the standby cluster confirms the commit, unless the client waits for the standby itself.
 //! While any commit waits, stores advance their resolved timestamps more often, so that the standby confirms sooner.
 //!
@@ -6,6 +6,11 @@
 //! acknowledged without asking placement for the replication mode. So a change to semi-synchronous mode must wait until
 //! all regions have a mark. It does so by waiting for their resolved timestamps, which a leader in that mode advances
 //! only after it has marked the region.
+//!
+//! Locks hold the change feed back, and TiKV's clients commit their secondary keys only after the response. So the feed
+//! itself resolves a lock whose primary is already committed or rolled back. Async commit is declined for these
+//! clients, because its locks could not be resolved before they expire. Held responses do not count against a stream's
+//! requests in progress, because the commit that they wait for may be queued behind them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The receipt on this store's disk, by which an old copy of the disk is noticed. See `docs/design/histories.md`.
+//! The receipt on this store's disk, by which an old copy of the disk is noticed. See `docs/design/copies.md`.
 //! It only rises, and is synced before placement sees it, so no crash leaves a lower one than placement knows.
 
 use std::convert::Infallible;

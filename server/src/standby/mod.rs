@@ -1,5 +1,5 @@
 //! The server's side of replication to a standby cluster. A replicator, which is a client of both clusters, decides;
-//! servers store one record and run steps. See `docs/design/replication.md`.
+//! servers store one record and run steps. See `docs/design/copies.md`.
 //!
 //! ```text
 //!   replicator ── Replication ──► placement's leader: the record, and the timestamps of a standby

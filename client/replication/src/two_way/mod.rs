@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The feeds only name keys; every decision is made from what the clusters store. A step is a write too, so the feed
-//! names its key again, until there is nothing left to do. `docs/design/two-way.md` explains why this converges.
+//! names its key again, until there is nothing left to do. `docs/design/copies.md` explains why this converges.
 //!
 //! | file | what |
 //! | --- | --- |

@@ -3,6 +3,23 @@
 //! A step writes to one cluster, and commits only if the key has not changed there. Any number of replicators may take
 //! steps at once, and the source of a step may change before it commits. So wherever two decisions could undo each
 //! other, both write to the same cluster, and one of them fails.
+//!
+//! A cluster is *ahead* if its last write of the key is later than the last write that the other cluster has seen from
+//! it. Both timestamps come from one clock, so skew does not matter. An entry is *dead* if it is a tombstone or has
+//! expired by both clocks. It is *void* if it is missing, or is dead and includes no write of its own cluster.
+//!
+//! | state | step |
+//! | --- | --- |
+//! | one is void, the other is live | copy the live entry |
+//! | one is ahead | copy that entry; the copy of a dead entry is a void tombstone |
+//! | both are ahead, at least one is live | conflict: copy the later write, or write the merge to the first cluster |
+//! | both are ahead and dead | copy as in a conflict, without counting a conflict |
+//! | neither is ahead, both are dead | remove one whose counterpart is void, or else copy to the first cluster |
+//! | neither is ahead, and they are equal | nothing |
+//!
+//! After a cluster has lost data, the other cluster's state replaces each entry that its receipt covers, even if that
+//! state is no entry. A tombstone is removed only when both receipts cover it, so every deletion stays known. Without a
+//! usable receipt, an old entry that the other cluster lacks is in doubt, and waits for the user.
 
 use bytes::Bytes;
 use nokv_client::Versioned;

@@ -1,5 +1,5 @@
 //! Metadata: users, roles, tokens, whether access control is enabled, and keyspaces. Each change has a timestamp, so
-//! that a standby and the log backup can copy it together with the keys. See `docs/design/metadata.md`.
+//! that a standby and the log backup can copy it together with the keys. See `docs/design/copies.md`.
 //!
 //! | file | what |
 //! | --- | --- |

@@ -1,5 +1,9 @@
 //! The metadata of a standby: the primary's entries, which follow the primary, and its own, which stay.
 //! One record lists the primary's keys, so that an entry which the primary no longer has is told from an own one.
+//!
+//! A cluster that becomes the standby of a new peer keeps its own entries, but of an earlier primary's entries only the
+//! administrators. After a switchover it has no own entries. A former primary that rejoins keeps the entries that the
+//! peer never received; of the entries created after the clusters diverged, it keeps only the replicator's user.
 
 use std::collections::BTreeSet;
 

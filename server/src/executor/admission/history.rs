@@ -1,5 +1,5 @@
 //! Rejects requests that depend on data which the cluster has lost. A *history* is a period in which the cluster has
-//! lost no commit, like a timeline in PostgreSQL. Each loss begins a new history; see `docs/design/histories.md`.
+//! lost no commit, like a timeline in PostgreSQL. Each loss begins a new history; see `docs/design/copies.md`.
 //!
 //! A transaction cannot write if it may have read lost data. A request is also rejected if its keys contain an id, such
 //! as the id of a space, that the client looked up in an earlier history.

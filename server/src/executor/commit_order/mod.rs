@@ -1,5 +1,5 @@
 //! Enforces commit order: no transaction commits at or below a timestamp at which one of its keys was already read. See
-//! `docs/design/commit-order.md`. In the executor, only this module calls the timestamp oracle (TSO).
+//! `docs/design/transactions.md`. In the executor, only this module calls the timestamp oracle (TSO).
 //!
 //! In identifiers, a *copy* is a read of a whole region by a change feed, a backup or a standby. A *counter* is a
 //! client-generated timestamp (not from the oracle), which cannot be compared with the oracle's timestamps. A

@@ -1,4 +1,4 @@
-//! Law 4: a command sees every earlier write of its keys, whatever becomes of the request that asked for that.
+//! A command sees every earlier write of its keys, whatever becomes of the request that asked for that.
 //! If it did not, the second prewrite would not see the first one's lock, and both would succeed.
 
 use std::time::Duration;

@@ -48,6 +48,8 @@
 //!   from the stored phases, and must change a record only through `Side::change`.
 //! - A new step for the stores is sent from `steps.rs`, and must be idempotent and fenced by the epoch.
 //! - A new call to placement goes through [`Control`], which the simulator replaces. Scenarios go in `sim/src/sites/`.
+//!
+#![doc = include_str!("../COSTS.md")]
 
 mod control;
 mod copy;

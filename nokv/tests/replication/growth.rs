@@ -18,7 +18,7 @@ use super::clusters::{Cluster, spawn};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const MANUAL: &str = include_str!("../../../docs/verify.md");
+const MANUAL: &str = include_str!("../../../client/replication/COSTS.md");
 const HEADING: &str = "## Cost of operations";
 /// The larger scale takes several pages.
 const KEYS: usize = 500;

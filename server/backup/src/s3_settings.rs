@@ -56,7 +56,7 @@ impl fmt::Debug for S3Settings {
 }
 
 impl S3Settings {
-    /// From `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and the other variables in `docs/backup-storage.md`.
+    /// From `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and the other variables in `docs/backup.md`.
     pub fn from_environment() -> Self {
         let value = |name| Some((name, std::env::var(name).ok().filter(|value| !value.is_empty())?));
         Self { values: names().filter_map(value).collect(), ..Self::default() }

@@ -89,8 +89,8 @@ fn every_flag_of_a_gateway_is_documented() {
 
 #[test]
 fn every_key_of_the_topology_file_is_documented() {
-    let page = page("configuration.md");
-    let documented: Names = first_cells(&page).filter(|cell| !cell.starts_with("--")).map(str::to_owned).collect();
+    let (keys, _) = section(&page("static-clusters.md"), "Keys of the topology file");
+    let documented: Names = first_cells(&keys).map(str::to_owned).collect();
     // Who is asked for an unknown field names those that are known beside it.
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("unknown.json");
@@ -109,7 +109,7 @@ fn every_key_of_the_topology_file_is_documented() {
     for holder in ["tso", "stores", "regions", "regions[].epoch", "regions[].peers"] {
         assert!(real.remove(holder), "{holder} is not in {real:?}");
     }
-    assert_same("configuration.md", &documented, &real);
+    assert_same("static-clusters.md", &documented, &real);
 }
 
 #[test]

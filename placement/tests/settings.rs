@@ -159,7 +159,7 @@ fn every_field_has_a_name_and_returns_to_its_default() {
 
 #[test]
 fn the_manual_lists_every_setting_with_its_default() {
-    let manual = include_str!("../../docs/settings.md");
+    let manual = include_str!("../../docs/configuration.md");
     for it in Leader::new(Version::CURRENT).state.described_settings() {
         assert!(manual.contains(&format!("\n| `{}` | `{}` |", it.name, it.default_value)), "{}", it.name);
     }

@@ -1,4 +1,4 @@
-"""The life of a release of the Helm chart, by the commands of docs/kubernetes.md."""
+"""The life of a release of the Helm chart, by the commands of docs/install.md#kubernetes."""
 
 import json
 import ssl

@@ -18,7 +18,7 @@
 //!
 //! # Where new code belongs
 //!
-//! - A new field is declared in `topology.rs`, read in `decode.rs`, and documented in `docs/configuration.md`.
+//! - A new field is declared in `topology.rs`, read in `decode.rs`, and documented in `docs/static-clusters.md`.
 //! - A rule that relates several fields goes in `check.rs`. The rule adds a [`Finding`] and continues, so that one run
 //!   reports every error.
 //! - Command-line flags belong in the crate `nokv`. Changes to a running cluster belong in `nokv-placement`.

@@ -2,6 +2,7 @@
 //! new one gets its name only when it is complete.
 //!
 //! `repair.rs` makes the copied records fit together; `report.rs` describes what is missing.
+//! `README.md` lists what survives the damage of each kind of file.
 
 mod repair;
 mod report;

@@ -84,7 +84,7 @@ fn a_node_and_then_its_directory_show_what_was_done_to_it() {
     (0..2).for_each(|_| does(&node, &["get", "k"]));
     let again = vars(&node);
     assert!(again["cache"]["block_hit_rate"].as_f64().is_some_and(|rate| 0.0 < rate && rate < 1.0), "{again}");
-    let manual = include_str!("../../../docs/statistics.md");
+    let manual = include_str!("../../../docs/monitoring.md");
     let manual = manual.split("\n## ").find(|section| section.starts_with("Fields")).unwrap();
     let cells = manual.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next());
     let mut documented: Vec<_> = cells.flat_map(|cell| cell.split('`').step_by(2)).collect();

@@ -44,6 +44,46 @@
 //!
 //! Create one [`Client`] for the program, and clone it or keep it in a `static`. Call [`Client::drain`] before the
 //! program exits.
+//!
+//! # Ranges
+//!
+//! `changes`, `scan_at`, `raw_scan` and the `scan` of a client or transaction take only a [`ScanRange`]; write
+//! `("a".."b").into()`. Ranges differ from the ranges of `nokv-embedded` in three cases:
+//!
+//! - A range without an end also returns the stored records of spaces, which sort after all text keys.
+//!   [`ScanRange::without_reserved`] excludes those records.
+//! - An empty end, as in `"a"..""`, means no end. In a space, such a range counts as reversed.
+//! - A reversed range is empty for the methods named `range`. Other methods fail with [`InvalidInput::EmptyRange`].
+//!
+//! # Serializable transactions
+//!
+//! A commit with [`Isolation::Serializable`] repeats the transaction's reads at the commit timestamp, and fails with
+//! [`Error::Aborted`] if a result differs. The isolation levels of the other transactions do not matter.
+//!
+//! - A scan that reaches its limit depends only on the range up to its last row.
+//! - Values are compared by a 64-bit keyed hash. A key that is rewritten with the same value causes no conflict, unless
+//!   its version was read with [`Transaction::get_committed`].
+//! - Each space that is read counts as one key, and each shard that is scanned counts as one range.
+//! - In a pessimistic transaction, `get` and `scan` read the snapshot even for locked keys. Read contended keys with
+//!   [`Transaction::get_for_update`].
+//!
+//! # Retries
+//!
+//! - If a leader has not responded for 200 ms, the client asks the other replicas, and resends the request as soon as
+//!   they have elected a new leader.
+//! - Repeated retries at one store are limited to 500 a second, plus one for each successful request. Rollbacks,
+//!   heartbeats and the last step of a commit are exempt.
+//! - A raw write takes effect at most once. After a lost response or a timeout, the write fails with
+//!   [`Error::Undetermined`] and is not resent.
+//! - A client stays with its first cluster. Addresses of different clusters fail with the code `cluster_mismatch`.
+//!
+//! # Compatibility
+//!
+//! The crate has versions such as `0.1.5+0.5.0`, where the part after `+` names the release of NoKV. Released APIs stay
+//! compatible, except that the generated messages of `nokv-proto` gain fields. Build those messages with
+//! `..Default::default()`, and match them with `..`.
+//!
+#![doc = include_str!("../COSTS.md")]
 
 // # How the crate works
 //
@@ -169,5 +209,5 @@ struct Manual;
 struct ChangeFeedManual;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/sharding.md")]
-struct ShardingManual;
+#[doc = include_str!("../../docs/spaces.md")]
+struct SpacesManual;

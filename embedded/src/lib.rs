@@ -62,6 +62,8 @@
 //!   also needs a row in `tests/store/growth/operations.rs`.
 //! - A new option goes in [`Builder`], a new commit check in `commit.rs`, and a new background job in `keeper.rs`.
 //! - MVCC rules belong in `nokv-percolator`, and the formats of spaces belong in `nokv-spaces`.
+//!
+#![doc = include_str!("../COSTS.md")]
 
 mod builder;
 mod close;

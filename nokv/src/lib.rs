@@ -42,5 +42,5 @@ mod tls_args;
 /// The programs in the README and on the page about `Mutate` must compile.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
-#[doc = include_str!("../../docs/mutate.md")]
+#[doc = include_str!("../../docs/tikv-clients.md")]
 struct Readme;

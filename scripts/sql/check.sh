@@ -7,7 +7,7 @@ usage() {
   cat <<'END'
 Usage: scripts/sql/check.sh --tinysql FILE [--queries N] [--seed N] [--kills N] [--table-mib N] [--workdir DIR]
                             [--release]
-  --tinysql FILE  TinySQL's tidb-server; docs/tinysql.md says how to build it
+  --tinysql FILE  TinySQL's tidb-server; docs/integrations.md says how to build it
   --queries N     queries to compare with SQLite (default: 10000; 0 skips them)
   --seed N        seed of the queries (default: 1)
   --kills N       nodes to kill during the transfers, one after the other (default: 6; 0 skips the transfers)

@@ -82,6 +82,15 @@ impl Client {
     /// Every change is delivered at least once, and the first deliveries of one key are in commit order. After
     /// [`ChangeEvent::Resolved`], no change at or below its timestamp follows: resume from there.
     ///
+    /// - An uncommitted transaction holds back the resolved timestamp. If its client is gone, the node resolves its
+    ///   locks within about 2 seconds if the outcome is known, and otherwise 10 seconds after the locks expire.
+    /// - A node closes a subscription that lags by 64 MiB. If all subscriptions together queue 256 MiB or 5 % of the
+    ///   node's memory limit, the node closes the slowest ones. The feed then subscribes again.
+    /// - A feed without a name fails with `snapshot_too_old` if it falls behind the safe point.
+    /// - A consumer may pause, but must not block all threads of its runtime, or the connections close.
+    /// - A region remembers about its last 15 range deletions and restores. Older ones also invalidate adjacent keys.
+    /// - The feed ends within a second after the permission to read the range is revoked.
+    ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<()> {
     /// use nokv_client::{ChangeEvent, ScanRange};

@@ -1,5 +1,5 @@
 //! The growth suite of the Redis protocol: every command at one and ten times the live data, the history, and the size
-//! of its transaction. A cost that grows faster than the reply must be listed in `docs/redis.md`, and no other may be.
+//! of its transaction. `gateway/COSTS.md` must list exactly the costs that grow faster than the reply.
 //! `scripts/test.sh --test redis_growth --nocapture` prints all measurements.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -21,8 +21,8 @@ use self::rows::{FILL, Row, command_names, rows};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const MANUAL: &str = include_str!("../../../docs/redis.md");
-const HEADING: &str = "## Cost of commands";
+const MANUAL: &str = include_str!("../../../gateway/COSTS.md");
+const HEADING: &str = "# Cost of Redis commands";
 
 /// At the smaller scale: elements of a collection, pieces of history, and commands of a transaction.
 const ELEMENTS: usize = 100;

@@ -16,8 +16,8 @@ use self::operations::{OPERATIONS, Operation, UNMEASURED};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const MANUAL: &str = include_str!("../../../../docs/clients.md");
-const HEADING: &str = "### Cost of operations";
+const MANUAL: &str = include_str!("../../../COSTS.md");
+const HEADING: &str = "# Cost of operations";
 /// Keys, versions or writes at the smaller scale.
 const BASE_SIZE: usize = 100;
 

@@ -1,5 +1,5 @@
 //! The sizes beyond which a request is refused when it is decoded.
-//! `docs/limits.md` states them for users.
+//! `docs/limits.md` lists the main limits for users.
 
 /// Bytes of a request's `data`.
 pub const REQUEST_BYTES_MAX: usize = 2 << 20;

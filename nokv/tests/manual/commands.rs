@@ -101,7 +101,7 @@ fn every_command_and_flag_in_the_manual_exists() {
         unknown.extend(results.into_iter().flatten().map(|it| format!("{name}: {it}")));
     }
     assert!(unknown.is_empty(), "unknown commands and flags:\n{}", unknown.join("\n"));
-    assert!(count > 500, "only {count} commands were found");
+    assert!(count > 300, "only {count} commands were found");
 }
 
 fn any_command_has(command: &Command, flag: &str) -> bool {

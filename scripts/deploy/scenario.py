@@ -9,8 +9,9 @@ import sys
 import threading
 from pathlib import Path
 
-from chart_life import CHART, ChartLife
-from containers import DEPLOY, NETWORK, WAIT_SECONDS, Container, Engine, Failure, eventually, refused, run, shown
+import chart_values
+from chart_life import ChartLife
+from containers import DEPLOY, NETWORK, WAIT_SECONDS, Container, Engine, Failure, eventually, run
 from control_plane import ControlPlane
 from kubelet import Kubelet
 from writer import request
@@ -45,20 +46,6 @@ def compose(engine: Engine, is_first_start: bool) -> None:
         container.remove()
 
 
-def lint() -> None:
-    shown("helm", "lint", "--strict", CHART, "--set=image.repository=nokv,gateway.replicas=1")
-    refusals = {
-        "image.repository=": "none is published",
-        "nodes=5,shrinkTo=3": "set shrinkTo=0",
-        "tls.secret=misspelt": "not allowed",
-        "tls.rootUser=alice": "requires tls.secretName",
-        "gateway.replicas=1,tls.secretName=s": "or neither",
-        "gateway.replicas=1,gateway.serviceType=NodePort": "without TLS",
-    }
-    for values, reason in refusals.items():
-        refused(reason, "helm", "template", "db", CHART, "--set=image.repository=nokv", f"--set={values}")
-
-
 def end_with_thread(arguments: threading.ExceptHookArgs) -> None:
     threading.__excepthook__(arguments)
     os._exit(1)
@@ -70,7 +57,7 @@ def main(binary: Path, parts: list[str]) -> None:
     threading.excepthook = end_with_thread
     os.umask(0o022)
     engine, kubelet = Engine(binary, Path.cwd()), None
-    lint()
+    chart_values.check()
     for part in parts:
         if part == "compose":
             print("\n== Compose: up, down and up")

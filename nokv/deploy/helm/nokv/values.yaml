@@ -3,6 +3,8 @@ image:
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
+  # A digest, such as sha256:…, pins the image. The tag is then ignored.
+  digest: ""
   pullSecrets: []
 
 # Number of nodes. Before you lower it, run `nokv store remove` for each node that goes.
@@ -36,8 +38,35 @@ extraVolumeMounts: []
 
 # Turn this off only for tests: if a machine has two replicas of a region, its failure stops that region.
 oneNodePerMachine: true
+
+# Spreads the nodes evenly over three or more zones. A pod stays pending rather than break the spread, and an existing
+# volume keeps its pod in its zone.
+zones:
+  enabled: false
+  # The label of the machines that names their zone.
+  topologyKey: topology.kubernetes.io/zone
+  # Each node reads its zone from that label of its pod, so that the replicas of a region are in different zones.
+  # Kubernetes 1.35 and later copy the standard zone and region labels to pods. Otherwise set this to false: the
+  # cluster then survives the loss of a zone only if it has three nodes.
+  fromPodLabel: true
+
+# Scheduling of the nodes, in addition to oneNodePerMachine and zones. A constraint without a labelSelector selects the
+# nodes. A constraint with the topologyKey of the zones replaces the chart's own.
+affinity: {}
+topologySpreadConstraints: []
+
+# Settings of all pods: nodes, gateways, and the job that initializes the cluster.
 nodeSelector: {}
 tolerations: []
+podAnnotations: {}
+priorityClassName: ""
+# For a cloud provider's workload identity. NoKV does not use the Kubernetes API, so its token is not mounted.
+serviceAccount:
+  create: false
+  # The default is the release name if create is true, and otherwise the namespace's default account.
+  name: ""
+  annotations: {}
+
 clusterDomain: cluster.local
 # A restarted node is not ready before this time, so that everybody knows its new address when the next one stops.
 dnsCacheSeconds: 30
@@ -49,6 +78,8 @@ gateway:
   secretName: ""
   serviceType: ClusterIP
   extraArgs: []
+  affinity: {}
+  topologySpreadConstraints: []
   resources:
     requests:
       cpu: 500m

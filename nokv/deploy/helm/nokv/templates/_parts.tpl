@@ -20,6 +20,32 @@ app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
+{{/* A value as a string. Helm reads all numbers as floats, and `quote` alone prints 10485760 as 1.048576e+07. */}}
+{{- define "nokv.string" -}}
+{{ ternary (toJson .) . (kindIs "float64" .) | quote }}
+{{- end }}
+
+{{/* The annotations in a metadata block. Argument: a map that is not empty. */}}
+{{- define "nokv.annotations" -}}
+annotations:
+{{- range $name, $value := . }}
+  {{ quote $name }}: {{ include "nokv.string" $value }}
+{{- end }}
+{{- end }}
+
+{{/* Arguments: the chart's context and a component. */}}
+{{- define "nokv.podMetadata" -}}
+labels: {{- include "nokv.labels" . | nindent 2 }}
+{{- with (first .).Values.podAnnotations }}
+{{ include "nokv.annotations" . }}
+{{- end }}
+{{- end }}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "nokv.serviceAccount" -}}
+{{- with .Values.serviceAccount }}{{ .name | default (ternary $.Release.Name "" (eq .create true)) }}{{ end }}
+{{- end }}
+
 {{/* What all pods have in common. It ends with the volumes. Arguments: the chart's context and the TLS secret. */}}
 {{- define "nokv.pod" -}}
 {{- $values := (first .).Values -}}
@@ -35,6 +61,12 @@ securityContext:
 imagePullSecrets: {{ toJson $values.image.pullSecrets }}
 nodeSelector: {{ toJson $values.nodeSelector }}
 tolerations: {{ toJson $values.tolerations }}
+{{- with $values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with include "nokv.serviceAccount" (first .) }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 volumes:
   # A load is checked here before anything is written.
   - {name: tmp, emptyDir: {}}
@@ -48,7 +80,11 @@ volumes:
 
 {{- define "nokv.container" -}}
 {{- $repository := required "set image.repository to your NoKV image; none is published" .Values.image.repository -}}
+{{- if .Values.image.digest -}}
+image: "{{ $repository }}@{{ .Values.image.digest }}"
+{{- else -}}
 image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+{{- end }}
 command: [nokv]
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:

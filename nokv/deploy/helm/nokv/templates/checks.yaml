@@ -6,6 +6,15 @@
 {{- fail "tls.rootUser requires tls.secretName: users are identified by their certificates" }}
 {{- end }}
 
+{{- with include "nokv.zoneLabel" . }}
+{{- $advice := "set zones.fromPodLabel=false to spread only the pods, which is enough for three nodes" }}
+{{- if not (has . (list "topology.kubernetes.io/zone" "topology.kubernetes.io/region")) }}
+{{- fail (printf "the nodes cannot read their zone, because Kubernetes does not copy the label %s to pods: %s" . $advice) }}
+{{- else if semverCompare "<1.35.0-0" $.Capabilities.KubeVersion.Version }}
+{{- fail (printf "the nodes can read their zone only in Kubernetes 1.35 and later (for `helm template`, add --kube-version): %s" $advice) }}
+{{- end }}
+{{- end }}
+
 {{- if .Values.gateway.replicas }}
 {{- if ne (empty .Values.tls.secretName) (empty .Values.gateway.secretName) }}
 {{- fail "set both tls.secretName and gateway.secretName, or neither" }}

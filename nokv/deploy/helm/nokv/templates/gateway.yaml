@@ -25,9 +25,15 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      {{- include "nokv.podMetadata" (list . "gateway") | nindent 6 }}
     spec:
       {{- include "nokv.pod" (list . .Values.gateway.secretName) | nindent 6 }}
+      {{- with .Values.gateway.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- with include "nokv.spreadConstraints" (list . "gateway" .Values.gateway.topologySpreadConstraints) }}
+      topologySpreadConstraints: {{ . }}
+      {{- end }}
       containers:
         - name: gateway
           {{- include "nokv.container" . | nindent 10 }}
@@ -44,7 +50,7 @@ spec:
             - --open
             {{- end }}
             {{- range .Values.gateway.extraArgs }}
-            - {{ quote . }}
+            - {{ include "nokv.string" . }}
             {{- end }}
           ports:
             - {name: web, containerPort: 8080}

@@ -1,6 +1,6 @@
 {{- define "nokv.initPod" -}}
 metadata:
-  labels: {{- include "nokv.labels" (list . "init") | nindent 4 }}
+  {{- include "nokv.podMetadata" (list . "init") | nindent 2 }}
 spec:
   {{- include "nokv.pod" (list . .Values.tls.secretName) | nindent 2 }}
   restartPolicy: OnFailure

@@ -40,20 +40,18 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      {{- include "nokv.podMetadata" (list . "node") | nindent 6 }}
     spec:
       {{- include "nokv.pod" (list . .Values.tls.secretName) | nindent 6 }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
       terminationGracePeriodSeconds: 60
-      {{- if .Values.oneNodePerMachine }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- $labels | nindent 18 }}
+      {{- with include "nokv.nodeAffinity" . }}
+      affinity: {{ . }}
+      {{- end }}
+      {{- with include "nokv.spreadConstraints" (list . "node" .Values.topologySpreadConstraints) }}
+      topologySpreadConstraints: {{ . }}
       {{- end }}
       containers:
         - name: nokv
@@ -66,16 +64,25 @@ spec:
             - --join={{ include "nokv.addresses" . }}
             - --cluster-name={{ include "nokv.clusterName" . }}
             - --memory-limit=auto
+            {{- if include "nokv.zoneLabel" . }}
+            - --label=zone=$(POD_ZONE)
+            - --location-labels=zone
+            {{- end }}
             {{- if .Values.tls.secretName }}
             {{- include "nokv.tlsFlags" . | nindent 12 }}
             {{- end }}
             {{- range .Values.extraArgs }}
-            - {{ quote . }}
+            - {{ include "nokv.string" . }}
             {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- with include "nokv.zoneLabel" . }}
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}
+            {{- end }}
             # With these, commands under `kubectl exec` need no flags.
             - name: NOKV_ADDR
               value: $(POD_NAME).{{ include "nokv.domain" . }}:20160

@@ -85,8 +85,8 @@ nodes_is_ours() {
   for argument in "${arguments[@]}"; do
     [[ $argument == "$WORKDIR/tso" || $argument == "$WORKDIR"/store-* ]] && return 0
   done
-  # What only passes timestamps on has no directory, but runs in this one.
-  [[ " ${arguments[*]} " == *" tso "* && $(readlink "/proc/$1/cwd") == "$WORKDIR" ]] && return 0
+  # A gateway, and a timestamp server that only forwards requests, have no data directory, but run in the workdir.
+  [[ " ${arguments[*]} " =~ \ (tso|gateway)\  && $(readlink "/proc/$1/cwd") == "$WORKDIR" ]] && return 0
   return 1
 }
 

@@ -4,6 +4,7 @@ import os
 import pathlib
 import re
 import shlex
+import socket
 import subprocess
 import tempfile
 import unittest
@@ -18,7 +19,10 @@ PROGRAMS = {
     "sudo": "exit 1",
 }
 NODE = """echo "ready: $1 [$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"
-if [[ $1 == serve ]]; then read -r <"$NOKV_CACHE/turn"; else echo >"$NOKV_CACHE/turn"; fi"""
+case $1 in
+  serve) read -r <"$NOKV_CACHE/turn" ;;
+  gateway) echo "$*" >"$NOKV_CACHE/gateway"; echo >"$NOKV_CACHE/turn"; exec sleep infinity ;;
+esac"""
 
 
 class Machine(unittest.TestCase):
@@ -194,11 +198,12 @@ class Testing(Machine):
 
 
 class LocalCluster(Machine):
-    def start(self, **variables):
-        """Runs a node that ends once it has been asked for its regions."""
+    def start(self, flags="", node=NODE, **variables):
+        """Runs a node that ends once the gateway has started."""
         os.mkfifo(self.folder / "turn")
-        self.binary = self.program("a b/nokv", NODE)
-        return self.shell('"$0/run_local_cluster.sh" --nodes 1 --workdir "c d"', NOKV_BIN=self.binary, **variables)
+        self.binary = self.program("a b/nokv", node)
+        command = f'"$0/run_local_cluster.sh" --nodes 1 --workdir "c d" --redis-port 0 --http-port 0 {flags}'
+        return self.shell(command, NOKV_BIN=self.binary, **variables)
 
     def test_it_ignores_the_credentials_of_another_cluster(self):
         self.assertIn("regions []", self.start(NOKV_CERTS_DIR="a", NOKV_TOKEN_FILE="b").stdout)
@@ -208,3 +213,28 @@ class LocalCluster(Machine):
         commands = [shlex.split(line) for line in (done.stdout + done.stderr).splitlines() if "b/nokv" in line]
         self.assertEqual({words[0] for words in commands}, {self.binary})
         self.assertEqual(commands[-1][-1], str(self.folder / "c d/store-1"))
+        (enable,) = (words for words in commands if words[1:3] == ["backup", "enable"])
+        self.assertEqual(enable[3], str(self.folder / "c d/backups"))
+        self.assertEqual(os.listdir(enable[3]), [])
+
+    def test_a_port_that_is_in_use_is_replaced(self):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            taken = listener.getsockname()[1]
+            done = self.start(f"--redis-port {taken} --http-port {taken}")
+        redis, http = re.findall(rf"port {taken} is in use, so (?:Redis|HTTP) listens on port (\d+)", done.stderr)
+        self.assertEqual(len({str(taken), redis, http}), 3)
+        self.assertIn(f"--redis 127.0.0.1:{redis} --http 127.0.0.1:{http}", (self.folder / "gateway").read_text())
+        self.assertIn(f"  redis-cli -p {redis} incr", done.stdout)
+        self.assertIn(f"  curl http://127.0.0.1:{http}/kv/", done.stdout)
+        self.assertEqual(os.listdir(self.folder / "c d/pids"), [])
+
+    def test_the_cluster_runs_if_the_gateway_fails(self):
+        done = self.start(node=f'[[ $1 != gateway ]] || {{ echo >"$NOKV_CACHE/turn"; exit 1; }}\n{NODE}')
+        self.assertIn("the cluster runs without Redis and HTTP", done.stderr)
+        self.assertIn("The cluster is up", done.stdout)
+        self.assertNotIn("redis-cli", done.stdout)
+
+    def test_an_invalid_port_is_rejected(self):
+        for port in ["65536", "-1", "08", "x", "''"]:
+            done = self.shell(f'"$0/run_local_cluster.sh" --workdir new --http-port {port}', NOKV_BIN="unused")
+            self.assertEqual((done.returncode, "must be 0 to 65535" in done.stderr), (2, True), port)

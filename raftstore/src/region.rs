@@ -4,27 +4,10 @@
 use bytes::Bytes;
 use nokv_engine::KeyRange;
 use nokv_proto::metapb::{Peer, PeerRole, Region, RegionEpoch};
+pub use nokv_transport::{Logged, PLACEMENT_REGION};
 use nokv_transport::{PeerId, RegionId, StoreId};
 
 use crate::RegionError;
-
-/// The region that holds a cluster's placement. No other region has this id: others are given from below. (The largest
-/// number of all stands for no region, in what stores report of themselves.)
-pub const PLACEMENT_REGION: RegionId = RegionId(u64::MAX - 1);
-
-/// A region as logs show it.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct Logged(pub RegionId);
-
-impl slog::Value for Logged {
-    fn serialize(&self, _: &slog::Record<'_>, key: slog::Key, serializer: &mut dyn slog::Serializer) -> slog::Result {
-        match self.0 {
-            PLACEMENT_REGION => serializer.emit_str(key, "placement"),
-            RegionId(id) => serializer.emit_u64(key, id),
-        }
-    }
-}
 
 /// True if the region is in the joint state, between the two entries of a joint change.
 #[doc(hidden)]

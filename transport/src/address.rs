@@ -29,3 +29,21 @@ id! {
     /// A peer: one region's replica on one store. Never 0 and never used twice, not even after removal.
     PeerId
 }
+
+/// The region that holds the state of the placement service. Other regions get their ids from 1 upwards, and
+/// `u64::MAX` means "no region" in the reports of stores.
+pub const PLACEMENT_REGION: RegionId = RegionId(u64::MAX - 1);
+
+/// A region as logs show it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Logged(pub RegionId);
+
+impl slog::Value for Logged {
+    fn serialize(&self, _: &slog::Record<'_>, key: slog::Key, serializer: &mut dyn slog::Serializer) -> slog::Result {
+        match self.0 {
+            PLACEMENT_REGION => serializer.emit_str(key, "placement"),
+            RegionId(id) => serializer.emit_u64(key, id),
+        }
+    }
+}

@@ -72,7 +72,7 @@ pub mod unary;
 #[cfg(feature = "connect")]
 mod unsent;
 
-pub use address::{PeerId, RegionId, StoreId};
+pub use address::{Logged, PLACEMENT_REGION, PeerId, RegionId, StoreId};
 pub use address_book::{AddressBook, BadAddress};
 #[cfg(feature = "connect")]
 pub use channel::{Carrier, Channel, Dialer, Patience};

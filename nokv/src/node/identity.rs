@@ -18,7 +18,7 @@ use nokv_server::doctor::words::printable;
 use nokv_server::pd_client::{is_a_copy, runs_elsewhere};
 use nokv_server::placement::DIRECTORY_HEADER;
 use nokv_transport::{AddressBook, Seldom, StoreId};
-use slog::{Logger, info, warn};
+use slog::{Logger, warn};
 use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
@@ -175,7 +175,7 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
                 Ok(ident) => return Ok(ident),
                 Err(NotTaken::Refused(error)) => return Err(error),
                 Err(NotTaken::NotYet(why)) if said.is_due(&why) => {
-                    info!(self.log, "{state}"; "join" => self.options.join.join(", "), "waits_for" => printable(&why));
+                    warn!(self.log, "{state}"; "join" => self.options.join.join(", "), "waits_for" => printable(&why));
                 }
                 Err(NotTaken::NotYet(_)) => {}
             }

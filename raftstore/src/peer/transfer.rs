@@ -45,7 +45,7 @@ impl Peer {
             None => self.furthest_follower(),
         };
         let Some(transferee) = transferee.filter(|transferee| self.may_take_over(*transferee)) else {
-            let reason = format!("region {} has no eligible voter to transfer the leadership to", self.region.id);
+            let reason = "the region has no eligible voter to transfer the leadership to".to_owned();
             return Err(RegionError::ServerIsBusy { reason, backoff_ms: 1_000 });
         };
         if !failpoint::is_on(KEEP_LEASE_AT_TRANSFER) {

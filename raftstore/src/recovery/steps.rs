@@ -20,7 +20,7 @@ use crate::merge::Source;
 use crate::message::StoreMessage;
 use crate::records::{ApplyRecord, Liveness, RegionRecord};
 use crate::store::{Job, Store};
-use crate::{MonotonicTime, Raftstore, RegionExt as _};
+use crate::{Logged, MonotonicTime, Raftstore, RegionExt as _};
 
 /// Attempts to read a report, during which a retired replica may be removed.
 const REPORT_ATTEMPTS_MAX: usize = 3;
@@ -247,7 +247,7 @@ impl<E: Engine> Step<'_, E> {
             delegates.retirements().set(*id, retirement);
         }
         self.engine.write(&done.batch, true)?;
-        slog::info!(context.logger, "recovery applied the rest of the log"; "region" => self.region.0);
+        slog::info!(context.logger, "recovery applied the rest of the log"; "region" => Logged(self.region));
         self.store.reload(&self.engine.view(), self.region, &done.regions, self.now)?;
         for (source, successor) in done.merged {
             self.store.notify(source, StoreMessage::Merged(source, successor));

@@ -11,7 +11,7 @@ use crate::merge::Successor;
 use crate::peer::Peer;
 use crate::ready_batch::ReadyBatch;
 use crate::snapshot::ArrivedSnapshot;
-use crate::{MonotonicTime, RegionExt, StoreError};
+use crate::{Logged, MonotonicTime, RegionExt, StoreError};
 
 /// The regions that hold one of the few views for snapshots, and those that wait for one, first come first served.
 ///
@@ -56,7 +56,8 @@ impl Store {
             || !delegates.admit_over(region, &snapshot.region.start_key, &snapshot.region.end_key, &frozen)
         {
             if let Some(snapshot) = self.claim_for_snapshot(snapshot, &frozen) {
-                slog::info!(self.context.logger, "dropped a snapshot: it overlaps a region"; "region" => region.0);
+                slog::info!(self.context.logger, "dropped a snapshot: it overlaps a region";
+                    "region" => Logged(region));
                 self.discard(Some(snapshot));
                 self.release_frozen(region, None);
             }

@@ -13,7 +13,7 @@ use tonic::{Response, Status, Streaming};
 
 use super::receive::RaftTransportService;
 use super::snapshot_transfers::{PROGRESS_HEADER, Receiving};
-use crate::StoreId;
+use crate::{Logged, RegionId, StoreId};
 
 /// Time for which a snapshot waits for its turn; then the store decides, and usually refuses it. Short, since its
 /// sender could serve another store meanwhile.
@@ -60,7 +60,7 @@ impl RaftTransportService {
         let transfer = receiving.transfer();
         blocking(move || transfer.finish()).await?;
         self.network.counters.snapshots_received.increment();
-        info!(self.network.logger, "received a snapshot"; "from" => from.0, "region" => region);
+        info!(self.network.logger, "received a snapshot"; "from" => from.0, "region" => Logged(RegionId(region)));
         Ok(done)
     }
 

@@ -23,7 +23,7 @@ use super::hello::say_hello;
 use super::network::GrpcNetwork;
 use super::snapshot_transfers::{PROGRESS_HEADER, RESUME_TIME_MAX};
 
-use crate::{Channel, OutgoingSnapshot, SnapshotSource, StoreId};
+use crate::{Channel, Logged, OutgoingSnapshot, RegionId, SnapshotSource, StoreId};
 
 /// Number of chunks that are read ahead of the connection.
 const CHUNKS_AHEAD: usize = 2;
@@ -80,7 +80,7 @@ impl GrpcNetwork {
         let runtime = self.runtime.clone();
         runtime.spawn(async move {
             let OutgoingSnapshot { source, report } = snapshot;
-            let region = message.region_id;
+            let region = Logged(RegionId(message.region_id));
             let mut stopping = self.stopping.subscribe();
             let sending = async {
                 // First come, first served. The raft loops bound how many wait: each holds few views.
@@ -111,7 +111,7 @@ impl GrpcNetwork {
         message: RaftMessage,
         source: Box<dyn SnapshotSource>,
     ) -> Result<(), String> {
-        let (chunks, region) = (Chunks(Arc::new(Mutex::new((source, 0)))), message.region_id);
+        let (chunks, region) = (Chunks(Arc::new(Mutex::new((source, 0)))), Logged(RegionId(message.region_id)));
         let mut first = SnapshotChunk { message: Some(message), transfer: rand::random(), ..SnapshotChunk::default() };
         let (mut client, mut advanced) = (self.dial(to).await?, Instant::now());
         loop {

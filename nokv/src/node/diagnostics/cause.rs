@@ -29,7 +29,7 @@ const OF_LIBRARIES: &str = "\
 /// The outcomes of requests, the kinds of expiry, and the steps of operators and of placement's members.
 const LABELS: &str = "\
     ok, key_error, region_error, refused, given_up, redis, buckets, indexes, \
-    transfer leader, merge into region, split, add learner, promote to voter, remove peer, AddLearner, Change";
+    transfer leader, merge into region, split, add learner, promote to voter, demote peer, remove peer";
 /// No kind or state of a job has a higher number.
 const JOB_VARIANT_MAX: i32 = 63;
 /// Error codes of S3.
@@ -50,7 +50,7 @@ pub(super) fn known_label(text: &str) -> &'static str {
         let jobs = (0..=JOB_VARIANT_MAX).map(|number| Job { kind: number, state: number, ..Job::default() });
         jobs.flat_map(|job| [job.kind_name(), job.state_name()]).collect()
     });
-    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':', '(']);
+    let is_end = |rest: &str| rest.is_empty() || rest.starts_with([' ', ':']);
     let mut known = LABELS.split(", ").chain(OF_JOBS.iter().map(String::as_str));
     known.find(|label| text.strip_prefix(*label).is_some_and(is_end)).unwrap_or("?")
 }

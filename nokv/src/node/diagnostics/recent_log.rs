@@ -152,10 +152,10 @@ mod tests {
     fn of_a_label_only_a_constant_is_sent() {
         let (log, recent) = RecentLog::tee(Logger::root(slog::Discard, o!()));
         info!(log, "m"; "outcome" => "ann", "state" => "4711", "kind" => "okay", "change" => "split: at ann");
-        info!(log, "m"; "outcome" => "ok", "state" => "running", "kind" => "index-build", "step" => "Change(ann)");
+        info!(log, "m"; "outcome" => "ok", "state" => "running", "kind" => "index-build", "step" => "add learner ann");
         let expected = [
             "INFO m, change: split, kind: ?, state: ?, outcome: ?",
-            "INFO m, step: Change, kind: index-build, state: running, outcome: ok",
+            "INFO m, step: add learner, kind: index-build, state: running, outcome: ok",
         ];
         assert_eq!(lines(&recent, false), expected);
     }

@@ -38,6 +38,17 @@ pub async fn keep_members<E: Engine>(placement: Placement<E>) {
     }
 }
 
+/// Describes membership changes for the log.
+fn describe(changes: &[MemberChange]) -> String {
+    let described = changes.iter().map(|change| match change {
+        MemberChange::AddLearner { store, .. } => format!("add learner on store {store}"),
+        MemberChange::AddVoter { store, .. } => format!("promote to voter on store {store}"),
+        MemberChange::Demote(peer) => format!("demote peer {peer}"),
+        MemberChange::Remove(peer) => format!("remove peer {peer}"),
+    });
+    Vec::from_iter(described).join(" and ")
+}
+
 impl<E: Engine> Placement<E> {
     /// Takes the next step, if there is one; to be called by the leader from time to time.
     async fn tend_members(&self) {
@@ -61,11 +72,14 @@ impl<E: Engine> Placement<E> {
                 return;
             }
         };
-        let epoch = status.state.region.epoch();
+        let (epoch, step) = (status.state.region.epoch(), describe(&changes));
         let request = MembersRequest { region_id: PLACEMENT_REGION, epoch, changes, forced: false };
         match crate::admin::change_members(raftstore, request).await {
-            Ok(_) => info!(self.inner.log, "changed placement's members"; "step" => ?step),
-            Err(why) => warn!(self.inner.log, "failed to change placement's members"; "step" => ?step, "why" => %why),
+            Ok(_) => info!(self.inner.log, "changed the members of the placement service"; "step" => step),
+            Err(why) => {
+                warn!(self.inner.log, "failed to change the members of the placement service";
+                    "step" => step, "why" => %why);
+            }
         }
     }
 

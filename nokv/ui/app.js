@@ -54,6 +54,7 @@ function showFrame() {
     : problems === undefined ? badge("bad", "Placement unavailable")
     : problems.length ? badge(toneOf(problems), counted(problems.length, "problem")) : badge("good", "Healthy");
   fill(slot("summary"),
+    cluster?.cluster_name ? h("strong", {}, cluster.cluster_name) : null,
     muted(cluster?.view && `Cluster ${cluster.view.cluster_id}`),
     health && h("a", { id: "health", href: addressOf("overview") }, health),
     hasToken() && h("button", { id: "sign-out", class: "button" }, "Sign out"));

@@ -74,6 +74,7 @@ export function activityCharts(points) {
       of(["Reads", (it) => it.read_p99_ms], ["Writes", (it) => it.write_p99_ms])],
     [new Chart("Errors", "per second; clients retry most of them", rate),
       of(["Locks and conflicts", (it) => it.key_errors], ["Other", (it) => it.other_errors])],
-    [new Chart("Data files", "without write buffers", bytes), of(["Size", (it) => it.data_bytes])],
+    [new Chart("Data size", "all replicas", bytes),
+      of(["Files", (it) => it.data_bytes], ["Write buffers", (it) => it.write_buffer_bytes])],
   ];
 }

@@ -18,11 +18,12 @@ interface View {
 }
 interface Cluster {
   store_id: number; version: string; now_ms: number; is_static: boolean; view: View | null; error: string | null;
+  cluster_name: string | null;
 }
 
 interface Point {
   time_ms: number; reads: number; writes: number; key_errors: number; other_errors: number;
-  read_p99_ms: number | null; write_p99_ms: number | null; data_bytes: number;
+  read_p99_ms: number | null; write_p99_ms: number | null; data_bytes: number; write_buffer_bytes: number;
 }
 interface Samples {
   until_ms: number; cluster: Point[]; stores: { store_id: number; points: Point[] }[]; unavailable: string[];

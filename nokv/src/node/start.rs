@@ -263,7 +263,8 @@ impl Startup {
         let grpc = grpc.with_services(names::routes(permissions.client.clone(), permissions.access.clone()));
         let statistics = Collector::new(executor.clone(), calls.clone());
         let grpc = grpc.with_services(statistics.routes());
-        let sources = Sources::new(options, self.link.clone(), &disk.book, &leaders, permissions);
+        let sources =
+            Sources::new(options, &self.extra.cluster_name, self.link.clone(), &disk.book, &leaders, permissions);
         let dashboard = Dashboard::new(sources, statistics, placement.clone());
         let grpc = grpc.with_services(dashboard.routes());
         let grpc = grpc.with_services(self.store_settings(&store.handle, permissions));

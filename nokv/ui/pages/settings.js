@@ -19,15 +19,16 @@ export function settings() {
     // Listing backups reads their location, which may be billed.
     everyMs: 30_000,
     load: async () => void (await Promise.all([loadBackups(), loadSettings()])),
-    show: ({ view, now_ms }) => fill(ofCluster, view && clusterFacts(view, now_ms)),
+    show: ({ view, now_ms, cluster_name }) => fill(ofCluster, view && clusterFacts(view, now_ms, cluster_name)),
   };
 }
 
-/** @param {View} view @param {number} nowMs */
-function clusterFacts(view, nowMs) {
+/** @param {View} view @param {number} nowMs @param {string | null} clusterName */
+function clusterFacts(view, nowMs, clusterName) {
   const moment = (/** @type {number} */ ms) => [dateTime(ms), muted(` · ${duration(nowMs - ms)} ago`)];
   const holds = view.holds.map(({ name, time_ms }) => h("div", {}, h("code", {}, name), " at ", moment(time_ms)));
   return card("Cluster", null, facts([
+    ["Cluster name", clusterName ?? muted("none")],
     ["Cluster id", h("code", {}, view.cluster_id)],
     ["Cluster version", view.cluster_version],
     ["Placement members", `Stores ${view.member_store_ids.join(", ")}`],

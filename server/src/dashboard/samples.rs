@@ -47,6 +47,7 @@ impl Samples {
             key_errors: after.key_errors.saturating_sub(before.key_errors),
             other_errors: after.other_errors.saturating_sub(before.other_errors),
             data_bytes: after.data_bytes,
+            write_buffer_bytes: after.write_buffer_bytes,
         });
     }
 
@@ -61,8 +62,12 @@ impl Samples {
 
 /// All that a store has counted since it started, as one sample.
 fn totals(counters: &StoreStatistics) -> StoreSample {
-    let mut totals =
-        StoreSample { duration_ms: counters.uptime_ms, data_bytes: counters.data_bytes, ..StoreSample::default() };
+    let mut totals = StoreSample {
+        duration_ms: counters.uptime_ms,
+        data_bytes: counters.data_bytes,
+        write_buffer_bytes: counters.write_buffer_bytes,
+        ..StoreSample::default()
+    };
     for call in &counters.calls {
         match call.kind() {
             Kind::Read => add_counts(&mut totals.reads, &call.latency_counts),
@@ -99,6 +104,8 @@ pub struct Point {
     pub write_p99_ms: Option<f64>,
     /// Size of the data files.
     pub data_bytes: u64,
+    /// Size of the write buffers, whose data is not in the files yet.
+    pub write_buffer_bytes: u64,
 }
 
 /// The samples of these stores added up, oldest first.
@@ -112,6 +119,7 @@ pub fn points(stores: &[&GetSamplesResponse]) -> Vec<Point> {
         point.key_errors += rate(sample.key_errors);
         point.other_errors += rate(sample.other_errors);
         point.data_bytes = point.data_bytes.saturating_add(sample.data_bytes);
+        point.write_buffer_bytes = point.write_buffer_bytes.saturating_add(sample.write_buffer_bytes);
         add_counts(reads, &sample.reads);
         add_counts(writes, &sample.writes);
     }
@@ -136,7 +144,14 @@ mod tests {
         let latency_counts = reads.to_vec();
         let get = CallStatistics { kind: Kind::Read.into(), latency_counts, key_errors, ..CallStatistics::default() };
         let latency_bounds_seconds = vec![0.001, 0.002, 0.004];
-        StoreStatistics { uptime_ms, calls: vec![get], latency_bounds_seconds, data_bytes: 7, ..Default::default() }
+        StoreStatistics {
+            uptime_ms,
+            calls: vec![get],
+            latency_bounds_seconds,
+            data_bytes: 7,
+            write_buffer_bytes: 3,
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -151,6 +166,7 @@ mod tests {
         assert!(points(&[&slow])[0].read_p99_ms > Some(2.0));
         let [both] = &points(&[&fast, &slow])[..] else { panic!("one interval") };
         assert_eq!((both.time_ms, both.reads, both.key_errors, both.data_bytes), (15_000, 2_000.0, 2.0, 14));
+        assert_eq!(both.write_buffer_bytes, 6);
         assert!(both.read_p99_ms.is_some_and(|ms| ms <= 1.0) && both.write_p99_ms.is_none(), "{both:?}");
     }
 

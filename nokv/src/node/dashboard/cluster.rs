@@ -46,6 +46,7 @@ pub(super) async fn cluster(State(sources): State<Sources>) -> Json<Value> {
     }
     Json(json!({
         "store_id": sources.own.0.0, "version": RELEASE, "now_ms": now_ms(), "is_static": sources.link.is_none(),
+        "cluster_name": sources.cluster_name,
         "view": view.as_ref().ok().map(view_json), "error": view.err().map(|failure| failure.1),
     }))
 }

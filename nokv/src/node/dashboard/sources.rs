@@ -51,6 +51,8 @@ impl From<QueryRejection> for Failure {
 pub(in crate::node) struct Sources {
     /// This store, and its gRPC address.
     pub(super) own: (StoreId, Arc<str>),
+    /// The `--cluster-name` of this node, if it has one.
+    pub(super) cluster_name: Option<String>,
     /// `None` in a cluster without placement.
     pub(super) link: Option<PlacementLink>,
     book: AddressBook,
@@ -64,6 +66,7 @@ pub(in crate::node) struct Sources {
 impl Sources {
     pub(in crate::node) fn new(
         options: &NodeOptions,
+        cluster_name: &str,
         link: Option<PlacementLink>,
         book: &AddressBook,
         channels: &Arc<StoreLeaders>,
@@ -72,6 +75,7 @@ impl Sources {
         let own = (options.store, options.advertise.as_deref().unwrap_or(&options.listen).into());
         Self {
             own,
+            cluster_name: Some(cluster_name.to_owned()).filter(|name| !name.is_empty()),
             link,
             book: book.clone(),
             channels: channels.clone(),

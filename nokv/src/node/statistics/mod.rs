@@ -41,14 +41,15 @@ impl Collector {
     pub(super) fn store_statistics(&self, with_region_loads: bool) -> StoreStatistics {
         let raftstore = self.executor.raftstore();
         let (engine, regions) = (raftstore.engine(), raftstore.regions());
-        let families = Cf::ALL.into_iter().filter_map(|cf| engine.cf_statistics(cf).ok());
+        let families: Vec<_> = Cf::ALL.into_iter().filter_map(|cf| engine.cf_statistics(cf).ok()).collect();
         let (disk_total_bytes, disk_free_bytes) = disk_space(engine.directory());
         let [hot_reads, hot_writes] = hot_keys(&self.executor);
         let loaded = regions.iter().filter(|status| with_region_loads && status.load.requests() > 0);
         let mut statistics = StoreStatistics {
             store_id: raftstore.store_id().0,
             started_unix_ms: self.started_unix_ms,
-            data_bytes: families.map(|family| family.table_bytes + family.blob_bytes).sum(),
+            data_bytes: families.iter().map(|family| family.table_bytes + family.blob_bytes).sum(),
+            write_buffer_bytes: families.iter().map(|family| family.write_buffer_bytes).sum(),
             disk_free_bytes,
             disk_total_bytes,
             regions: regions.len() as u64,

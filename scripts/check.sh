@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # These belong to the user's own cluster.
-unset NOKV_CERTS_DIR NOKV_TOKEN_FILE
+unset NOKV_CERTS_DIR NOKV_TOKEN_FILE NOKV_USER
 source scripts/lib/environment.sh
 
 usage() {

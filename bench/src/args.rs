@@ -65,8 +65,8 @@ impl BenchArgs {
 /// One workload against one or two targets.
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// Target to measure: `nokv:CONFIG.json` (uses the timestamp server in that file), `nokv:HOST:PORT` (a node that
-    /// hosts placement), `nokv-unary:CONFIG.json` (one call per request instead of batches on a stream),
+    /// Target to measure: `nokv:CONFIG.json` (uses the timestamp server in that file), `nokv:HOST:PORT` (any node of
+    /// the cluster), `nokv-unary:CONFIG.json` (one call per request instead of batches on a stream),
     /// `nokv-space:NAME@HOST:PORT` (an existing space) or `etcd:HOST:PORT,HOST:PORT…`.
     #[arg(long, value_name = "TARGET")]
     pub target: String,

@@ -8,7 +8,7 @@ use nokv_gateway::redis::{Decoder, Invalid, Request};
 use nokv_placement::state::{Command, State};
 use nokv_topology::{KeyText, Topology};
 
-/// A topology file, a key, or the position of a feed.
+/// A topology file, a key, an address, or the position of a feed.
 pub fn config(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Err(error) = Topology::parse("raft_config.json", &text) {
@@ -17,6 +17,7 @@ pub fn config(input: &[u8]) {
     let _ = ClientTopology::from_config_json(&text);
     let _ = ClientTopology::parse_key(&text);
     let _ = text.parse::<nokv_client::FeedPosition>();
+    let _ = nokv_proto::values::connectable_address(&text);
     if let Ok(key) = text.parse::<KeyText>() {
         let shown = KeyText::from_bytes(key.as_bytes()).to_string();
         assert_eq!(shown.parse::<KeyText>().ok().map(|again| again.as_bytes().to_vec()), Some(key.as_bytes().to_vec()));

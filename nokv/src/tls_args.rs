@@ -1,9 +1,10 @@
 //! The flags that name certificates: those of a node, which others have to show it, too, and those of whoever runs a
 //! command.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use nokv_proto::values::{PathKind, path_variable};
 use nokv_transport::tls::{CertFiles, Tls, TlsMode, TlsOptions, Token};
 
 /// Client credentials.
@@ -14,7 +15,7 @@ pub(crate) struct TlsArgs {
     /// .key. Enables TLS [default: NOKV_CERTS_DIR, else none]
     #[arg(long, value_name = "DIR")]
     certs_dir: Option<PathBuf>,
-    /// User whose certificate to use, if --certs-dir contains several
+    /// User whose certificate to use, if --certs-dir contains several [default: NOKV_USER]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// File with a token (`nokv token create`) to authenticate with; requires TLS [default: NOKV_TOKEN_FILE, else none]
@@ -41,6 +42,12 @@ pub(crate) struct TlsArgs {
 pub(crate) fn separate_files(ca: PathBuf, pair: Option<(PathBuf, PathBuf)>) -> CertFiles {
     let (cert, key) = pair.unwrap_or_default();
     CertFiles { crl: Some(ca.with_file_name("ca.crl")), ca, cert, key }
+}
+
+/// The files of the user that `NOKV_USER` names, unless the variable is unset or empty.
+fn user_of_variable(directory: &Path) -> Option<CertFiles> {
+    let name = std::env::var_os("NOKV_USER").filter(|name| !name.is_empty())?;
+    Some(CertFiles::of_user(directory, &name.to_string_lossy()))
 }
 
 impl TlsArgs {
@@ -136,9 +143,8 @@ impl TlsArgs {
         if self.certs_dir.is_some() || self.user.is_some() {
             return Ok(None);
         }
-        let path = |flag: &Option<PathBuf>, variable: &str| {
-            flag.clone().or_else(|| std::env::var_os(variable).filter(|it| !it.is_empty()).map(PathBuf::from))
-        };
+        let path =
+            |flag: &Option<PathBuf>, variable: &str| flag.clone().or_else(|| path_variable(variable, PathKind::File));
         let (cert, key) = (path(&self.cert_path, "NOKV_CERT_PATH"), path(&self.key_path, "NOKV_KEY_PATH"));
         let missing = match (path(&self.ca_path, "NOKV_CA_PATH"), cert, key) {
             (None, None, None) => return Ok(None),
@@ -164,6 +170,10 @@ impl TlsArgs {
             }
             None if self.prefers_node && CertFiles::of_node(&directory).key.exists() => {
                 Ok(CertFiles::of_node(&directory))
+            }
+            // A token needs no certificate, so its directory may have none for this user.
+            None if let Some(files) = user_of_variable(&directory).filter(|it| !has_token || it.cert.exists()) => {
+                Ok(files)
             }
             None if has_token => CertFiles::of_whoever_with_token(&directory),
             None => CertFiles::of_whoever(&directory),

@@ -80,5 +80,5 @@ fn regions_without_a_leader_are_shown_and_fail() {
     let regions: Value = serde_json::from_str(&out).unwrap();
     assert_eq!(regions[0]["leader_store_id"], Value::Null);
     assert_eq!((&regions[0]["start_key"], &regions[0]["peers"][0]["state"]), (&"-".into(), &"silent".into()));
-    assert!(err.contains("1 of 1 regions have no leader"), "{err}");
+    assert!(err.contains("1 of 1 region has no leader"), "{err}");
 }

@@ -40,6 +40,7 @@
 //!   file automatically, but a new package also needs a `package!` line in this file.
 //! - An RPC that the previous release does not support also needs a feature in [`version`].
 //! - A new error code goes in `src/errors/code.rs` and in `docs/errors.md`. A test compares the two tables.
+//! - The parser of a new kind of configuration value goes in `src/values/`.
 //! - Request validation and default values belong in the servers and clients.
 //!
 //! The crate omits TiKV's protocols for columnar processing, backup and change data capture, and the RPCs between PD
@@ -55,6 +56,8 @@ pub mod history;
 pub mod jobs;
 mod restore;
 mod tiny_kv_calls;
+#[doc(hidden)]
+pub mod values;
 pub mod version;
 #[cfg(feature = "grpc")]
 #[doc(hidden)]

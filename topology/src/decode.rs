@@ -257,8 +257,8 @@ enum PortZero {
 
 /// The form of HOST:PORT; whether the host resolves is not asked here.
 fn check_address(text: &str, zero: PortZero) -> Result<(), String> {
-    let parts = text.rsplit_once(':');
-    let port = parts.and_then(|(_, port)| port.parse::<u16>().ok());
+    let parts = nokv_proto::values::host_and_port(text).ok();
+    let port = parts.map(|(_, port)| port);
     let host_fits = parts.is_some_and(|(host, _)| {
         let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         match bracketed {

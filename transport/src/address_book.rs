@@ -63,20 +63,9 @@ pub struct BadAddress {
 }
 
 fn check(address: &str) -> Result<(), &'static str> {
-    let (host, port) = address.rsplit_once(':').ok_or("the port is missing")?;
-    if host.is_empty() {
-        return Err("the host is missing");
-    }
-    if host.contains(':') && !(host.starts_with('[') && host.ends_with(']')) {
-        return Err("an IPv6 address must be in brackets");
-    }
-    if host.contains(|c: char| c.is_whitespace() || "/@?#".contains(c)) {
-        return Err("the host contains an invalid character");
-    }
-    match port.parse::<u16>() {
-        Ok(0) => Err("the port must not be 0"),
-        Ok(_) => Ok(()),
-        Err(_) => Err("the port must be a number between 1 and 65535"),
+    match nokv_proto::values::connectable_address(address)? {
+        (_, 0) => Err("the port must not be 0"),
+        _ => Ok(()),
     }
 }
 

@@ -14,6 +14,7 @@ use nokv_client::{
 };
 use nokv_percolator::Key;
 use nokv_proto::pdpb::SplitAndScatterRegionsRequest;
+use nokv_proto::values;
 
 use super::{Outcome, RETRIES_MAX, Target, load_concurrency};
 use crate::error::{BenchError, Result};
@@ -23,11 +24,6 @@ use crate::workload::{Operation, Workload, transferred};
 pub(super) struct Nokv {
     pub(super) client: Client,
     run_ts: Timestamp,
-}
-
-/// True for HOST:PORT.
-fn is_address(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }
 
 /// Identity towards addresses that begin with `https://`.
@@ -54,13 +50,13 @@ fn rpc(connections: usize, transport: Transport, tls: Option<Tls>) -> Arc<dyn Rp
 
 impl Nokv {
     /// Connects with `connections` connections to each store; on streams, one stream for each. `config` is a topology
-    /// file, or the addresses of nodes that host placement.
+    /// file, or the addresses of nodes.
     pub(super) fn connect(config: &str, connections: usize, transport: Transport, tls: Option<Tls>) -> Result<Self> {
         let secure = config.strip_prefix("https://");
         let tls = if secure.is_some() && tls.is_none() { Some(identity()?) } else { tls };
         let (config, rpc) = (secure.unwrap_or(config), rpc(connections, transport, tls.clone()));
-        if !std::path::Path::new(config).exists() && config.split(',').all(is_address) {
-            let link = PlacementLink::new(config.split(',').map(str::to_owned)).with_tls(tls);
+        if !std::path::Path::new(config).exists() && values::list(config).all(|it| values::host_and_port(it).is_ok()) {
+            let link = PlacementLink::new(values::list(config).map(str::to_owned)).with_tls(tls);
             let directory = PlacementDirectory::new(link.clone(), rpc.clone());
             let oracle = PlacementOracle::new(link);
             let client = Client::new(rpc, Arc::new(oracle), Arc::new(directory), Options::default());

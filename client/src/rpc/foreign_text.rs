@@ -7,6 +7,8 @@ pub(crate) enum CertificateAlert {
     Expired,
     Revoked,
     NameNotAllowed,
+    /// The client presented no certificate.
+    Missing,
     /// Any other problem, such as an unknown authority. It may be temporary, because nodes reload certificates within
     /// seconds.
     Other,
@@ -20,6 +22,7 @@ pub(crate) fn certificate_alert(text: &str) -> Option<CertificateAlert> {
         "CertificateExpired" => Some(CertificateAlert::Expired),
         "CertificateRevoked" => Some(CertificateAlert::Revoked),
         "AccessDenied" => Some(CertificateAlert::NameNotAllowed),
+        "CertificateRequired" => Some(CertificateAlert::Missing),
         name => (name == "UnknownCA" || name.contains("Certificate")).then_some(CertificateAlert::Other),
     }
 }

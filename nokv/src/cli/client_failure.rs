@@ -3,13 +3,11 @@
 //! The one distinction that must never be blurred: an undetermined write is neither done nor undone.
 
 use nokv_client::{AbortReason, Error, Refusal};
-use nokv_proto::errors::{self, ErrorCode, released};
+use nokv_proto::errors::{self, ErrorCode};
 
+use super::connection_advice::connection_advice;
 use super::exit::{Exit, Failure};
 use super::moment::date_of;
-
-/// Advice for a plaintext connection to a port that requires TLS.
-pub(super) const USE_TLS: &str = "the cluster requires TLS; specify its certificates with --certs-dir DIR";
 
 /// Advice for addresses of different clusters.
 pub(super) const ONE_CLUSTER: &str = "nothing was changed; specify addresses of one cluster; if a node has lost its \
@@ -70,10 +68,12 @@ impl From<Error> for Failure {
 
 /// Advice for the errors that their variant's advice does not fit.
 fn specific_advice(error: &Error) -> Option<&'static str> {
-    if matches!(error, Error::Unavailable { last, .. } if released::requires_tls(last)) {
-        return Some(USE_TLS);
-    }
     match error.code() {
+        ErrorCode::Unavailable | ErrorCode::CertificateRejected
+            if let Some(advice) = connection_advice(&error.to_string()) =>
+        {
+            Some(advice)
+        }
         ErrorCode::DiskFull => Some("delete data or add disk space; `nokv cluster status` lists the full stores"),
         ErrorCode::ClusterMismatch => Some(ONE_CLUSTER),
         ErrorCode::ReadOnly => Some("`nokv cluster status` shows the role of a cluster"),
@@ -120,6 +120,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::cli::connection_advice::USE_TLS;
 
     #[test]
     fn who_only_reads_hears_nothing_of_writes() {

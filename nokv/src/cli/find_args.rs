@@ -16,6 +16,7 @@ use nokv_transport::tls::Tls;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
+use super::connection_advice::connection_advice;
 use super::exit::Failure;
 use crate::node::DEFAULT_LISTEN;
 use crate::node::formation::parse_name;
@@ -59,7 +60,7 @@ pub(super) struct NodesArgs {
     /// Topology file that lists the stores, regions and timestamp server, such as raft_config.json
     #[arg(long, value_name = "FILE", conflicts_with = "addr")]
     pub(super) config: Option<PathBuf>,
-    /// Address of a node that hosts placement, instead of a topology file; may be repeated [default: NOKV_ADDR, else
+    /// Address of any node of the cluster, instead of a topology file; may be repeated [default: NOKV_ADDR, else
     /// 127.0.0.1:20160]
     #[arg(long, visible_alias = "cluster", value_name = "HOST:PORT", value_delimiter = ',',
           default_value = default_addr(), hide_default_value = true)]
@@ -97,11 +98,10 @@ impl FindArgs {
         }
         let (link, deadline) = (self.link(scope)?, Instant::now() + patience);
         while let Some(why) = why_no_store_answers(&link, deadline.saturating_duration_since(Instant::now())).await? {
-            let needs_tls = errors::released::requires_tls(&why);
-            if needs_tls || Instant::now() + 2 * PAUSE >= deadline {
+            if errors::released::requires_tls(&why) || Instant::now() + 2 * PAUSE >= deadline {
                 let advice = "start a store of the topology file, or correct its addresses; nothing was changed";
-                let failure = Failure::error(errors::tag(ErrorCode::Unavailable, why));
-                let failure = failure.with_advice(if needs_tls { super::client_failure::USE_TLS } else { advice });
+                let advice = connection_advice(&why).unwrap_or(advice);
+                let failure = Failure::error(errors::tag(ErrorCode::Unavailable, why)).with_advice(advice);
                 return Err(Failure { reason: Some("unreachable"), ..failure });
             }
             sleep(PAUSE).await;
@@ -215,6 +215,7 @@ pub(super) fn not_served(status: &Status) -> Failure {
                   (`nokv auth check`)";
     let reason = Some("not_permitted");
     let text = PlacementLink::rejection(status).unwrap_or_else(|| PlacementLink::reason(status));
+    let advice = connection_advice(&text).unwrap_or(advice);
     Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(text) }
 }
 
@@ -227,18 +228,16 @@ pub(super) fn unreached(status: &Status) -> Failure {
         return not_served(status);
     }
     if status.code() == Code::Unimplemented {
-        let advice = "specify a node that hosts placement; a cluster with a topology file has placement only if `nokv \
-                      serve` was started with --placement";
+        let advice = "a cluster with a topology file has the placement service only if its nodes were started with \
+                      `nokv serve --placement`";
         let failure = Failure::error("this command requires placement, and the cluster has no placement".to_owned());
         return Failure { advice: Some(advice.to_owned()), reason: Some(NO_PLACEMENT), ..failure };
     }
     let cause = PlacementLink::reason(status);
-    let advice = if errors::released::requires_tls(&cause) {
-        super::client_failure::USE_TLS
-    } else {
-        "specify a running node that hosts placement, and check any --cluster-name; if placement has no leader, start \
-         the nodes that are down, or see `nokv recover --help` if most are permanently lost; nothing was changed"
-    };
+    let advice = connection_advice(&cause).unwrap_or(
+        "specify a running node, and check any --cluster-name; if the placement service has no leader, start the nodes \
+         that are down, or see `nokv recover --help` if most are permanently lost; nothing was changed",
+    );
     let text = errors::tag(ErrorCode::Unavailable, format_args!("placement is unavailable: {cause}"));
     Failure { reason: Some("unreachable"), ..Failure::error(text).with_advice(advice) }
 }

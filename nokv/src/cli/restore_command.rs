@@ -52,7 +52,7 @@ const TIMESTAMP_MS_MIN: u64 = 1_000_000_000_000;
 pub(super) struct RestoreArgs {
     /// Backup location: an absolute path or s3://BUCKET/PREFIX [default: the cluster's location, or the nodes' first
     /// --backup-location]
-    #[arg(value_name = "URL")]
+    #[arg(value_name = "URL", value_parser = super::parse_location)]
     location: Option<String>,
     /// Id of the backup [default: the newest one that is not after --to]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]

@@ -21,8 +21,8 @@ use crate::tls_args::ServerTlsArgs;
 const WORKER_THREADS: usize = 2;
 
 /// Serves unique, increasing timestamps: GET /tso?batch=N returns {"timestamp":first,"count":N}, for N from 1 to 65536.
-/// They are allocated locally (--workdir) or by a cluster that has placement (--addr). Prints "ready: tso listening on
-/// http://HOST:PORT" on standard output when it is ready.
+/// They are allocated locally (--workdir) or by the placement service of a cluster (--addr). Prints "ready: tso
+/// listening on http://HOST:PORT" on standard output when it is ready.
 #[derive(Clone, Debug, Args)]
 pub(super) struct TsoArgs {
     /// Address to listen on; port 0 selects a free port [default: tso.listen_addr in the topology file]
@@ -34,7 +34,7 @@ pub(super) struct TsoArgs {
     /// Directory that stores the timestamp upper bound; created if missing, and used by one process at a time
     #[arg(long, value_name = "DIR", required_unless_present = "addr")]
     workdir: Option<PathBuf>,
-    /// Nodes of a cluster that has placement; its timestamps are served, and nothing is stored locally
+    /// Nodes of a cluster whose placement service allocates the timestamps; nothing is stored locally
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["workdir", "recover_bound_ms"])]
     addr: Vec<String>,
     /// Use only a cluster whose nodes were started with this --cluster-name

@@ -6,6 +6,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use nokv_proto::values::connectable_address;
+
 use super::{NodeError, NodeOptions};
 
 /// The advertised addresses of a node, both HOST:PORT.
@@ -77,15 +79,8 @@ fn nowhere(listen: &str) -> NodeError {
 
 /// A value of `--advertise-addr`.
 pub(super) fn parse(text: &str) -> Result<String, String> {
-    let (host, port) = text.rsplit_once(':').ok_or("expected HOST:PORT; port 0 means the listening port")?;
-    let is_bare = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-    if host.is_empty() || is_bare || host.contains(|c: char| c.is_whitespace() || c.is_control() || "/@?#".contains(c))
-    {
-        return Err(format!("invalid host {host:?}: expected a name, an IPv4 address, or an IPv6 address in brackets"));
-    }
-    if port.parse::<u16>().is_err() {
-        return Err(format!("invalid port {port:?}"));
-    }
+    connectable_address(text)
+        .map_err(|why| format!("{why}; expected HOST:PORT, where port 0 is the listening port"))?;
     if is_everywhere(text) {
         return Err(
             "a wildcard address cannot be advertised; specify an address at which this store is reachable".to_owned()

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nokv_proto::values::host_and_port;
 use nokv_raftstore::SizeLimits;
 use nokv_topology::Topology;
 use nokv_transport::StoreId;
@@ -55,7 +56,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = advertise::parse, help_heading = "Identity and addresses")]
     standalone_addr: Option<String>,
     /// Address of another store; ID is its store id or the id of one of its peers. May be repeated
-    #[arg(long = "peer", value_name = "ID=HOST:PORT")]
+    #[arg(long = "peer", value_name = "ID=HOST:PORT", value_delimiter = ',')]
     peers: Vec<PeerFlag>,
     /// Topology file that lists the stores and regions
     #[arg(long, value_name = "FILE")]
@@ -126,8 +127,8 @@ pub struct ServeArgs {
     protocols: ProtocolArgs,
     #[command(flatten)]
     tls: ServerTlsArgs,
-    /// File with the roles, users and tokens of a cluster without placement, in the format of `nokv auth export`. Must
-    /// be the same on all nodes; reloaded when it changes
+    /// File with the roles, users and tokens of a cluster without the placement service, in the format of `nokv auth
+    /// export`. Must be the same on all nodes; reloaded when it changes
     #[arg(long, value_name = "FILE", requires = "config")]
     auth_file: Option<PathBuf>,
     /// File for the audit log, in JSON lines: denied requests, cluster changes, and the reads and writes of roles with
@@ -235,8 +236,7 @@ impl ServeArgs {
             Some(addr) => return Ok(Some(addr.to_owned())),
             None => {}
         }
-        let parts = listen.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-        let Some((host, port)) = parts else {
+        let Ok((host, port)) = host_and_port(listen) else {
             return Err(NodeError::Flags(format!("invalid listen address {listen:?}: expected HOST:PORT")));
         };
         // Port 0 takes a free one, here as there.

@@ -27,7 +27,7 @@ pub struct BackupKeyArgs {
 pub struct BackupArgs {
     /// Allow backups only at or below this location: a directory that is mounted on all nodes, or s3://BUCKET/PREFIX.
     /// May be repeated; the first is the default until `nokv backup enable` is run
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = crate::cli::parse_location)]
     pub backup_location: Vec<String>,
     /// Limit the data that this node reads for backups, and separately for the log backup, in MiB per second; 0 = no
     /// limit

@@ -14,11 +14,12 @@ use super::{NodeError, NodeOptions, PeerFlag};
 /// Placement flags of `nokv serve`: whether to host it, which cluster to join, and the settings of a new cluster.
 #[derive(Clone, Debug, Args)]
 pub(super) struct PlacementArgs {
-    /// Host placement, the service for timestamps, ids, the region map and scheduling. With a topology file, all stores
-    /// must be started with this flag [default: on, unless --config is given]
+    /// Host the placement service, which provides timestamps, ids, the region map and scheduling. With a topology file,
+    /// all stores must be started with this flag [default: on, unless --config is given]
     #[arg(long)]
     placement: bool,
-    /// Do not host placement; in a cluster without it, regions are not moved or repaired and timestamps come from --tso
+    /// Do not host the placement service. In a cluster without that service, regions are not moved or repaired, and
+    /// timestamps come from --tso
     #[arg(long, conflicts_with_all = ["placement", "initial_cluster"])]
     no_placement: bool,
     /// Advertised addresses of some nodes of the cluster, separated by commas; use the same list on all nodes. A new

@@ -76,7 +76,7 @@ fn the_status_compares_replicas_with_the_setting_unless_it_has_its_default() {
     cluster.add(&[]);
     cluster.until_healthy();
     assert_eq!(cluster.run(2, &["cluster", "set", "replicas", "2"]).0, 0);
-    let problem = "1 regions have too few replicas; 2 replicas need 2 stores, and the cluster has 1";
+    let problem = "1 region has too few replicas; 2 replicas need 2 stores, and the cluster has 1";
     cluster.until_status(problem, |status| status["problems"].to_string().contains(problem));
     cluster.add(&[]);
     cluster.until_healthy();

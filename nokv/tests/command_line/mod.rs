@@ -1,11 +1,13 @@
 //! The conventions of the command line. `every_command` and `sources` parse in this process, and connect to nothing.
-//! `processes` and `json` run the built binary.
+//! `processes`, `json`, `first_day` and `values` run the built binary.
 
 mod every_command;
+mod first_day;
 mod json;
 mod processes;
 mod sources;
 mod units;
+mod values;
 
 use clap::ArgMatches;
 

@@ -31,13 +31,13 @@ fn one_dead_node_is_counted_alike_everywhere_and_two_leave_the_stores_visible() 
         page["view"]["regions_lacking_replicas"] == 1
             && (counts(&first) || counts(&second))
             && first.run(&["cluster", "status", "--json"]).1.contains(r#""regions_lacking_replicas":1"#)
-            && first.run(&["doctor"]).1.contains("warning: regions: 1 regions have too few replicas")
+            && first.run(&["doctor"]).1.contains("warning: regions: 1 region has too few replicas")
     });
 
     second.kill();
     let run = |line: &str| first.run(&Vec::from_iter(line.split(' ').chain(["--timeout", "2"])));
     for (line, exit, printed, noted) in [
-        ("regions", 1, "refused", "1 of 1 regions have no leader\nnote: placement is unavailable"),
+        ("regions", 1, "refused", "1 of 1 region has no leader\nnote: placement is unavailable"),
         ("region show 1", 0, "voter", ""),
         ("stats", 1, &second.address, "2 of 3 stores are unavailable"),
         ("slow", 0, "TOTAL_MS", "placement is unavailable"),

@@ -53,7 +53,7 @@ fn each_side_has_its_own_certificates_and_rights() {
     let link = |command: &str| east.command("bob", &format!("replication {command} {peer}"));
     does(&east.command("ann", "put k v"));
 
-    refuses(&link("start"), "needs the right `admin`");
+    refuses(&link("start"), "needs the permissions `admin`");
     east.change("role grant copy admin");
     refuses(&link("start"), &format!("cluster {address}: "));
     west.change("role grant copy admin");

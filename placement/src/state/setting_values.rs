@@ -1,6 +1,8 @@
 //! Values of settings as text: what each kind accepts, and how it is shown.
 //! What is shown is accepted again, and means the same.
 
+use nokv_proto::values;
+
 use crate::quantity::{Quantity, TIMES, millis_or_bare_seconds};
 
 /// The text of an empty list of labels.
@@ -49,11 +51,7 @@ impl Unit {
                 let (whole, tenth) = text.split_once('.').unwrap_or((text, "0"));
                 digits(whole)?.checked_mul(10)?.checked_add(digits(tenth).filter(|_| tenth.len() == 1)?)
             }
-            Unit::Boolean => match text {
-                "true" | "on" => Some(1),
-                "false" | "off" => Some(0),
-                _ => None,
-            },
+            Unit::Boolean => values::boolean(text).map(u64::from),
         }
     }
 
@@ -84,7 +82,7 @@ pub(super) fn parse_labels(text: &str) -> Result<Vec<String>, String> {
         return Ok(Vec::new());
     }
     let mut labels: Vec<String> = Vec::new();
-    for label in text.split(',').map(str::trim) {
+    for label in values::list(text) {
         let is_name = (1..=LABEL_BYTES_MAX).contains(&label.len())
             && !label.contains(|it: char| it == '=' || it.is_control())
             && label != NO_LABELS;

@@ -101,7 +101,7 @@ fn check_store(store: &Store) -> Result<(), Refusal> {
     if store.id == 0 {
         return Err(Refusal::Wrong("the store id must not be 0"));
     }
-    if !store.address.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok()) {
+    if nokv_proto::values::host_and_port(&store.address).is_err() {
         return Err(Refusal::Wrong("a store address must have the form host:port"));
     }
     if store.labels.len() > LABELS_MAX || store.labels.iter().any(|label| label.key.is_empty()) {

@@ -121,6 +121,24 @@ pub fn requires_tls(failure: &str) -> bool {
     failure.contains("this port requires TLS")
 }
 
+/// True if a connection failed because the port answered a TLS handshake in plaintext.
+#[must_use]
+pub fn lacks_tls(failure: &str) -> bool {
+    failure.contains("that port does not speak TLS")
+}
+
+/// True if a TLS handshake failed because the server requires a client certificate, and the client presented none.
+#[must_use]
+pub fn requires_certificate(failure: &str) -> bool {
+    failure.contains("received fatal alert: CertificateRequired")
+}
+
+/// True if a node rejects a request because the node has not found a cluster to join.
+#[must_use]
+pub fn awaits_init(failure: &str) -> bool {
+    failure.contains("run `nokv cluster init`")
+}
+
 /// True if a store rejects a lock request because it does not support `wake_up_mode`.
 #[must_use]
 pub fn lacks_wake_up_mode(text: &str) -> bool {

@@ -9,6 +9,11 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// The form of a verb that agrees with `count`.
+pub fn agreeing<'a>(count: u64, singular: &'a str, plural: &'a str) -> &'a str {
+    if count == 1 { singular } else { plural }
+}
+
 /// "store 2" or "stores 2, 3".
 pub fn stores(ids: &[u64]) -> String {
     let listed: Vec<_> = ids.iter().map(u64::to_string).collect();

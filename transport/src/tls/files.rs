@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nokv_proto::values::{PathKind, path_variable};
 use thiserror::Error;
 
 /// What is wrong with certificates. The text says what to do.
@@ -123,7 +124,7 @@ impl CertFiles {
     /// The directory that `NOKV_CERTS_DIR` names.
     #[must_use]
     pub fn environments_directory() -> Option<PathBuf> {
-        std::env::var_os("NOKV_CERTS_DIR").filter(|directory| !directory.is_empty()).map(PathBuf::from)
+        path_variable("NOKV_CERTS_DIR", PathKind::Directory)
     }
 
     fn named(directory: &Path, name: &str) -> Self {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use nokv_proto::values::{PathKind, path_variable};
 use parking_lot::Mutex;
 use tonic::codegen::http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
 
@@ -58,8 +59,7 @@ impl Token {
     /// # Errors
     /// As [`Token::read`].
     pub fn of_environment() -> Result<Option<Self>, TlsError> {
-        let file = std::env::var_os("NOKV_TOKEN_FILE").filter(|file| !file.is_empty());
-        file.map(|file| Self::read(Path::new(&file))).transpose()
+        path_variable("NOKV_TOKEN_FILE", PathKind::File).map(|file| Self::read(&file)).transpose()
     }
 
     /// What a node shows that asks in the name of a user whom it knows by a certificate. It counts beside a node's

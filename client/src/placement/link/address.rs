@@ -4,8 +4,7 @@
 /// True if `address` has the form HOST:PORT.
 #[doc(hidden)]
 pub fn names_a_port(address: &str) -> bool {
-    let parts = address.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'));
-    parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
+    nokv_proto::values::host_and_port(address).is_ok_and(|(host, port)| !host.contains('/') && port > 0)
 }
 
 const HTTP: &str = "http://";

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use clap::builder::{NonEmptyStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
 
 use super::log::{self, LogCommand};
 use super::{catalog, create, policy, schedule};
 use crate::cli::connect::block_on;
 use crate::cli::consent::ConsentArgs;
-use crate::cli::conventions::parse_duration;
+use crate::cli::conventions::{parse_duration, parse_location};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::parse_age;
 use crate::cli::region::args::ClusterArgs;
@@ -58,7 +59,7 @@ enum BackupCommand {
 #[derive(Clone, Debug, Args)]
 pub(super) struct LocationArgs {
     /// An absolute path or s3://BUCKET/PREFIX [default: the cluster's location, or the nodes' first --backup-location]
-    #[arg(long, value_name = "URL", default_value = "", hide_default_value = true)]
+    #[arg(long, value_name = "URL", default_value = "", hide_default_value = true, value_parser = parse_location)]
     pub(super) location: String,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
@@ -74,7 +75,7 @@ pub(super) struct OwnerArgs {
 #[derive(Clone, Debug, Args)]
 pub(super) struct EnableArgs {
     /// The absolute path of a directory that is mounted on all nodes, or s3://BUCKET/PREFIX
-    #[arg(value_name = "LOCATION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(value_name = "LOCATION", value_parser = NonEmptyStringValueParser::new().try_map(|it| parse_location(&it)))]
     pub(super) url: String,
     /// Retention period, such as 7d. Any time within this period can be restored
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]

@@ -2,14 +2,16 @@
 //! What is wrong decides the exit code, so that scripts can wait for a healthy cluster.
 
 use clap::{Args, Subcommand};
-use nokv_proto::nokvpb::ViewResponse;
+use nokv_client::PlacementLeader;
+use nokv_proto::nokvpb::formation_client::FormationClient;
+use nokv_proto::nokvpb::{DescribeRequest, ViewResponse};
 use nokv_proto::version::Version;
 use nokv_server::doctor::words::{counted, printable};
 use serde_json::{Value, json};
 
 use super::events_command::{self, EventsArgs};
 use super::init_command::{self, InitArgs};
-use super::placement_calls::{operator_json, operator_line};
+use super::placement_calls::{PlacementCalls, operator_json, operator_line};
 use super::settings_command::{self, SetArgs};
 use super::store_command::{store_json, store_table};
 use super::upgrade_command::{self, UpgradeCommand, version_line};
@@ -20,7 +22,7 @@ use crate::cli::region::args::ClusterArgs;
 use crate::cli::table::Table;
 use crate::replication_view::{replication_json, replication_line};
 
-/// Shows the state of the cluster as placement reports it.
+/// Shows the state of the cluster as the placement service reports it.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClusterCommandArgs {
     #[command(subcommand)]
@@ -37,9 +39,9 @@ pub(crate) enum ClusterCommand {
     Status(ClusterArgs),
     /// List the cluster's settings, with the time and the user of their last change
     Settings(ClusterArgs),
-    /// Change a setting while the cluster runs. With access control enabled, this requires the admin right
+    /// Change a setting while the cluster runs. With access control enabled, this requires the admin permission
     Set(SetArgs),
-    /// Show the event log: stores, placement leaders, operators, settings, backups, recoveries and upgrades
+    /// Show the event log: stores, the placement service, operators, settings, backups, recoveries and upgrades
     Events(EventsArgs),
     /// Check or finish a rolling upgrade
     #[command(subcommand)]
@@ -67,12 +69,31 @@ pub(crate) fn run(args: &ClusterCommandArgs) -> Result<Answer, Failure> {
         ClusterCommand::Events(args) => return block_on(events_command::run(args))?,
         ClusterCommand::Upgrade(command) => return upgrade_command::run(command),
     };
-    let view = block_on(async { args.placement()?.view(0).await })??;
-    let answer = if args.output.json { Answer::json(&status_json(&view)) } else { Answer::ok(text(&view)) };
+    let (view, name) = block_on(async {
+        let placement = args.placement()?;
+        Ok::<_, Failure>((placement.view(0).await?, cluster_name(&placement).await))
+    })??;
+    let answer = if args.output.json {
+        let mut status = status_json(&view);
+        if let Some(fields) = status.as_object_mut() {
+            fields.insert("cluster_name".to_owned(), json!(name));
+        }
+        Answer::json(&status)
+    } else {
+        Answer::ok(text(&view, name.as_deref()))
+    };
     Ok(if view.problems.is_empty() { answer } else { answer.with_exit(Exit::Error) })
 }
 
-fn text(view: &ViewResponse) -> String {
+/// The `--cluster-name` of the placement leader's node. The status is shown without a name if this request fails.
+async fn cluster_name(placement: &PlacementCalls) -> Option<String> {
+    let describe = |leader: PlacementLeader| async move {
+        FormationClient::new(leader.channel()).describe(DescribeRequest::default()).await
+    };
+    Some(placement.link().ask(describe).await.ok()?.cluster_name).filter(|name| !name.is_empty())
+}
+
+fn text(view: &ViewResponse, name: Option<&str>) -> String {
     let members: Vec<_> = view.member_store_ids.iter().map(ToString::to_string).collect();
     let mut text = format!(
         "cluster {}: {}, {}\nplacement: led by store {}, hosted by stores {}\nsafe point: {} ({})\n",
@@ -104,6 +125,7 @@ fn text(view: &ViewResponse) -> String {
             format!("parent: {history}cluster {}, as of timestamp {}\n", from.cluster_id, from.timestamp)
         }));
     }
+    text.extend(name.map(|name| format!("name: {}\n", printable(name))));
     text.push('\n');
     text.push_str(&store_table(&view.stores));
     text.push('\n');

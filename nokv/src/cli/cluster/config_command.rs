@@ -3,6 +3,7 @@
 //! All but `check` refuse a file with mistakes; `check` lists them as its answer.
 
 use clap::{Args, Subcommand};
+use nokv_server::doctor::words::counted;
 use nokv_topology::{ConfigError, Topology};
 use serde_json::{Value, json};
 
@@ -69,7 +70,8 @@ fn check(input: &Input) -> Result<Answer, Failure> {
             return Ok(if input.output.json {
                 Answer::json(&json!({ "ok": true, "stores": stores, "regions": regions, "findings": [] }))
             } else {
-                Answer::ok(format!("{file}: ok ({stores} stores, {regions} regions)\n"))
+                let (stores, regions) = (counted(stores as u64, "store"), counted(regions as u64, "region"));
+                Answer::ok(format!("{file}: ok ({stores}, {regions})\n"))
             });
         }
         Err(ConfigError::Invalid { findings, .. }) => findings,

@@ -137,8 +137,12 @@ impl Init<'_> {
 
     /// The name and the list by which the cluster is recognised: those of a waiting node, else of the command line.
     fn wanted(&self, answers: &Answers) -> Result<NodeDescription, Unfinished> {
-        let is_refusal =
-            |it: &&Status| PlacementLink::is_refused(it) || errors::released::requires_tls(&PlacementLink::reason(it));
+        let is_refusal = |it: &&Status| {
+            let cause = PlacementLink::reason(it);
+            PlacementLink::is_refused(it)
+                || errors::released::requires_tls(&cause)
+                || errors::released::lacks_tls(&cause)
+        };
         let refusals: Option<Vec<_>> = answers.values().map(|it| it.as_ref().err().filter(is_refusal)).collect();
         if let Some(status) = refusals.unwrap_or_default().first() {
             return Err(Unfinished::Failed(unreached(status)));

@@ -1,6 +1,8 @@
 //! What the commands about the whole cluster have in common: they ask whoever leads placement (`nokvpb.Placement`).
 //! While placement has no leader they wait for one, as long as the flags allow.
 
+use std::io::IsTerminal as _;
+use std::sync::Once;
 use std::time::Duration;
 
 use nokv_client::{PlacementLeader, PlacementLink};
@@ -17,8 +19,9 @@ use tonic::{Code, Response, Status};
 
 use super::attempts::Attempts;
 use crate::cli::connect::ConnectArgs;
+use crate::cli::connection_advice::RUN_INIT;
 use crate::cli::consent::Preview;
-use crate::cli::exit::{Answer, Failure};
+use crate::cli::exit::{Answer, Failure, note};
 use crate::cli::find_args::{NO_PLACEMENT, unreached};
 use crate::cli::region::args::ClusterArgs;
 
@@ -160,6 +163,11 @@ impl PlacementCalls {
     pub(crate) async fn pause(&self, status: &Status) -> Result<(), Failure> {
         if !is_temporary(status) || Instant::now() + PAUSE >= self.deadline {
             return Err(unreached(status));
+        }
+        // The command keeps waiting, because a script may be initializing the cluster at the same time.
+        if released::awaits_init(status.message()) && std::io::stderr().is_terminal() {
+            static NOTED: Once = Once::new();
+            NOTED.call_once(|| note(RUN_INIT));
         }
         sleep(PAUSE).await;
         Ok(())

@@ -9,6 +9,7 @@ use nokv_proto::errors::released;
 use nokv_proto::nokvpb::OperatorView;
 use nokv_proto::nokvpb::{StoreView, ViewResponse};
 use nokv_proto::view::StoreCondition;
+use nokv_server::doctor::words::counted;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -41,9 +42,10 @@ pub(crate) enum StoreCommand {
     Show(OneArgs),
     /// List the settings of a store that can be changed while it runs
     Settings(OneArgs),
-    /// Change a setting of a store until its node restarts. With access control enabled, this requires the admin right
+    /// Change a setting of a store until its node restarts. With access control enabled, this requires the admin
+    /// permission
     Set(StoreSetArgs),
-    /// Check that every region and placement keep a quorum if this store is stopped; exit code 1 if they do not
+    /// Check that every region and the placement service keep a quorum if this store is stopped; exit code 1 if not
     CanStop(CanStopArgs),
     /// Decommission a store: move its replicas to other stores and retire its id permanently
     Remove(RemoveArgs),
@@ -72,7 +74,7 @@ pub(crate) struct OneArgs {
 pub(crate) struct RemoveArgs {
     #[command(flatten)]
     pub(crate) one: OneArgs,
-    /// Wait until the store is empty and its node is not a placement member; progress is printed on standard error
+    /// Wait until the store is empty and its node has left the placement service; progress goes to standard error
     #[arg(long)]
     wait: bool,
 }
@@ -120,7 +122,7 @@ async fn show(args: &OneArgs) -> Result<Answer, Failure> {
         return Ok(Answer::json(&store_json(store)));
     }
     let mut text = store_table(std::slice::from_ref(store));
-    text.push_str(&format!("not caught up: {} peers\n", store.pending_peers));
+    text.push_str(&format!("not caught up: {}\n", counted(store.pending_peers, "peer")));
     text.push_str(&format!(
         "written: {}/s; read from its leaders: {}/s in {} lookups/s; load: {}/s\n",
         mib(store.write_bytes),

@@ -29,7 +29,7 @@ pub(crate) enum UpgradeCommand {
     /// Show the cluster version and the release of each store
     Status(ClusterArgs),
     /// Raise the cluster version to the release that all nodes run; they cannot be downgraded afterwards. With access
-    /// control enabled, this requires the admin right
+    /// control enabled, this requires the admin permission
     Finish(ClusterArgs),
 }
 

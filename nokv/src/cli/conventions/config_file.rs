@@ -7,6 +7,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use clap::{Arg, Command};
+use nokv_proto::values;
 use nokv_topology::saved_text;
 use toml::de::{DeTable, DeValue};
 
@@ -74,8 +75,8 @@ fn entry<'a>(server: &'a Command, key: &str, value: &DeValue<'_>) -> Result<(&'a
     }
     let values: Option<Vec<String>> = match value {
         DeValue::Array(items) if is_list(flag) => items.iter().map(|item| scalar(item.get_ref())).collect(),
-        DeValue::String(list) if let Some(delimiter) = flag.get_value_delimiter() => {
-            Some(list.split(delimiter).map(|item| item.trim().to_owned()).collect())
+        DeValue::String(list) if flag.get_value_delimiter().is_some() => {
+            Some(values::list(list).map(str::to_owned).collect())
         }
         value => scalar(value).map(|text| vec![text]),
     };

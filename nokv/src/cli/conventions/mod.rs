@@ -4,13 +4,17 @@
 //! | file | what |
 //! | --- | --- |
 //! | `units.rs` | durations and sizes |
+//! | `paths.rs` | paths |
 //! | `sources.rs`, `config_file.rs` | a server's flags from variables and from a TOML file |
 //! | `txn_flags.rs` | flags after the operations of `nokv txn` |
+//! | `suggestions.rs` | what is suggested for an unknown command |
 //! | `help.rs` | the groups of `--help` |
 
 mod config_file;
 mod help;
+mod paths;
 mod sources;
+mod suggestions;
 mod txn_flags;
 mod units;
 
@@ -20,6 +24,7 @@ use clap::builder::ValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, Command, CommandFactory as _};
 
+pub(crate) use self::paths::parse_location;
 use self::sources::Settings;
 pub(crate) use self::units::{parse_duration, parse_timeout};
 use super::args::Cli;
@@ -47,7 +52,7 @@ fn apply(command: Command) -> Command {
     let is_node = command.get_name() == "serve";
     command.mut_subcommands(apply).mut_args(|arg| {
         let takes_values = arg.get_action().takes_values();
-        help::group_flag(units::accept(arg.allow_negative_numbers(takes_values)), is_node)
+        help::group_flag(paths::accept(units::accept(arg.allow_negative_numbers(takes_values))), is_node)
     })
 }
 
@@ -60,7 +65,7 @@ pub fn parse(mut words: Vec<OsString>, variables: &[(OsString, OsString)]) -> Re
     let name = words.get(1).and_then(|name| root.find_subcommand(name)).map(|it| it.get_name().to_owned());
     let root = apply_to(root, name);
     let Some(named) = words.get(1).and_then(|name| root.find_subcommand(name)).cloned() else {
-        return root.try_get_matches_from(words);
+        return root.try_get_matches_from(&words).map_err(|error| suggestions::improve(error, &words));
     };
     let invalid = |text: String| clap::Error::raw(ErrorKind::InvalidValue, text + "\n");
     let mut settings = Settings::new();
@@ -74,7 +79,10 @@ pub fn parse(mut words: Vec<OsString>, variables: &[(OsString, OsString)]) -> Re
             words.splice(2..2, setting.words().map_err(invalid)?);
         }
     }
-    root.try_get_matches_from(words).map_err(|error| with_origins(error, &settings))
+    let matches = root.try_get_matches_from(&words);
+    matches
+        .map_err(|error| suggestions::improve(with_origins(error, &settings), &words))
+        .inspect(paths::note_literal_tildes)
 }
 
 /// Says where the flags in a conflict come from, since the user does not see them on the command line.

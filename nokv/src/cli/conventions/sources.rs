@@ -1,16 +1,16 @@
 //! The flags of a server from environment variables and a configuration file.
 //! They are added to the command line, so that all three sources pass the same checks.
 
-use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use nokv_proto::values;
 
-use super::{config_file, parse_alone};
+use super::{config_file, parse_alone, paths};
 use crate::cli::exit::note;
 
 pub(super) const CONFIG_FILE: &str = "config-file";
@@ -37,7 +37,8 @@ pub(super) fn declare(server: Command) -> Command {
     server.arg(file.help("TOML file whose keys are the names of these flags").help_heading(None)).after_help(format!(
         "Every flag can also be set by a variable, as {prefix}LOG_LEVEL=debug, or in --config-file, as\n\
          log-level = \"debug\". A flag overrides a variable, and a variable overrides the file.\n\
-         Durations and sizes may have a unit: 500ms, 90s, 1h30m, 7d; 512KiB, 64MiB, 2GiB."
+         Durations and sizes may have a unit: 500ms, 90s, 1h30m, 7d; 512KiB, 64MiB, 2GiB.\n\
+         A path that begins with ~/ is in the home directory."
     ))
 }
 
@@ -57,10 +58,8 @@ pub(super) fn read<'a>(
         config_file::refuse_as_topology(topology)?;
     }
     let of_variables = of_variables(server, variables)?;
-    let named =
-        of_variables.get(CONFIG_FILE).and_then(|it| it.values.first()).filter(|it| !it.is_empty()).map(Path::new);
-    let file = given.get_one::<PathBuf>(CONFIG_FILE).map(PathBuf::as_path).or(named);
-    let mut settings = file.map(|file| config_file::read(server, file)).transpose()?.unwrap_or_default();
+    let file = given.get_one::<PathBuf>(CONFIG_FILE).cloned().or_else(|| of_variables.get(CONFIG_FILE)?.path());
+    let mut settings = file.map(|file| config_file::read(server, &file)).transpose()?.unwrap_or_default();
     note_other_workdirs(&given, of_variables.get(WORKDIR), settings.get(WORKDIR));
     settings.extend(of_variables);
     let is_given = |flag: &Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
@@ -71,9 +70,9 @@ pub(super) fn read<'a>(
 
 /// Names each data directory that is overridden. The service and the image have a `--workdir` that users do not see.
 fn note_other_workdirs(given: &ArgMatches, variable: Option<&Setting<'_>>, file: Option<&Setting<'_>>) {
-    let flag = given.try_get_one::<PathBuf>(WORKDIR).ok().flatten().map(|path| (path.as_path(), "--workdir"));
+    let flag = given.try_get_one::<PathBuf>(WORKDIR).ok().flatten().map(|path| (path.clone(), "--workdir"));
     let settings = [variable, file].into_iter().flatten();
-    let others = settings.filter_map(|it| Some((Path::new(it.values.first()?), it.origin.as_str())));
+    let others = settings.filter_map(|it| Some((it.path()?, it.origin.as_str())));
     let mut named = flag.into_iter().chain(others);
     let Some((used, by)) = named.next() else { return };
     for (ignored, origin) in named.filter(|(path, _)| *path != used) {
@@ -102,7 +101,7 @@ fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> 
         }
         if let Some(flag) = flag {
             let values = match value.to_str() {
-                Some(list) if is_list(flag) => list.split(',').map(|it| it.trim().into()).collect(),
+                Some(list) if is_list(flag) => values::list(list).map(OsString::from).collect(),
                 // An environment file may have been saved with CRLF.
                 Some(text) => vec![text.trim_end_matches(['\r', '\n']).into()],
                 None => vec![value.clone()],
@@ -128,7 +127,7 @@ fn must_not_be_empty(flag: &Arg) -> bool {
     matches!(flag.get_long(), Some("join" | "initial-cluster" | "peer" | "cert-allowed-cn"))
         // A gateway would serve the cluster at the default address.
         || (flag.get_long() == Some("addr") && is_list(flag))
-        || flag.get_value_parser().type_id() == TypeId::of::<PathBuf>()
+        || paths::is_path(flag)
 }
 
 /// Points from `NOKV_JOIN` to `NOKV_SERVE_JOIN`, for flags that are not set and do not read that variable.
@@ -181,6 +180,11 @@ impl<'a> Setting<'a> {
         self.flag.get_long().unwrap_or_default()
     }
 
+    /// The value of a flag that takes a path. `None` if the value is invalid, which [`Self::words`] reports.
+    fn path(&self) -> Option<PathBuf> {
+        parse_alone(self.flag.get_value_parser(), self.values.first()?).ok()?.remove_one(super::ALONE)
+    }
+
     /// Fails if another spelling of the name is there already.
     pub(super) fn add_to(self, settings: &mut Settings<'a>) -> Result<(), String> {
         if let Some(other) = settings.get(self.name()) {
@@ -203,10 +207,8 @@ impl<'a> Setting<'a> {
                 words.push([format!("--{name}=").into(), value.clone()].into_iter().collect());
                 continue;
             }
-            match value.to_string_lossy().to_ascii_lowercase().as_str() {
-                "true" | "yes" | "on" | "1" => words.push(format!("--{name}").into()),
-                "false" | "no" | "off" | "0" => {}
-                _ => return Err(invalid("expected true or false")),
+            if values::boolean(&value.to_string_lossy()).ok_or_else(|| invalid("expected true or false"))? {
+                words.push(format!("--{name}").into());
             }
         }
         Ok(words)

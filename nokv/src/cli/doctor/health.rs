@@ -17,8 +17,8 @@ use tonic::Status;
 
 use super::gather::Caller;
 use crate::cli::args::OutputArgs;
-use crate::cli::client_failure::USE_TLS;
 use crate::cli::connect::block_on;
+use crate::cli::connection_advice::USE_TLS;
 use crate::cli::conventions::parse_timeout;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::find_args::default_addr;

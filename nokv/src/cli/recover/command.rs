@@ -23,12 +23,12 @@ pub(in crate::cli) struct RecoverArgs {
 enum RecoverCommand {
     /// Show which stores do not respond, and print the next command
     ///
-    /// Queries the given nodes and the stores that they know. Works without a placement leader.
+    /// Queries the given nodes and the stores that they know. Works while the placement service has no leader.
     Status(ClusterArgs),
-    /// Make a stopped node the only member of placement
+    /// Make a stopped node the only member of the placement service
     ///
-    /// Needed only if placement has lost its majority. The other surviving nodes must be running. If one of them has a
-    /// more advanced placement log, the command names it and changes nothing.
+    /// Needed only if the placement service has lost its majority. The other surviving nodes must be running. If
+    /// another node has a more advanced log of the placement service, the command names that node and changes nothing.
     Placement(PlacementArgs),
     /// Show how regions would be recovered, and write the plan to a file
     ///
@@ -50,7 +50,7 @@ pub(super) struct RewoundArgs {
     /// Ids of stores that need not be running, because their disks are lost or as old as the others
     #[arg(long, value_name = "STORE", value_delimiter = ',')]
     pub(super) without: Vec<u64>,
-    /// Accept stores whose disks are newer than those of placement
+    /// Accept stores whose disks are newer than the disks of the placement service
     #[arg(long)]
     pub(super) accept_loss: bool,
     #[command(flatten)]
@@ -94,7 +94,8 @@ pub(super) enum FutureTimestamps {
     Refuse,
     /// Continue from the clocks: a client has made these timestamps up
     Ignore,
-    /// Continue after them: placement has issued them. Entries with a time to live expire early
+    /// Continue after these timestamps, which the placement service has issued. Entries with a time to live
+    /// expire early
     Accept,
 }
 

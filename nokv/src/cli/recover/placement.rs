@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nokv_client::{PlacementLink, Timestamp};
 use nokv_proto::nokvpb::{FencedStore, StoreInspection};
+use nokv_proto::values;
 use nokv_server::maintenance::placement::{Fenced, Stopped, have_majority, log_end, most_advanced};
 use nokv_server::maintenance::{Survey, stores_text};
 use serde_json::json;
@@ -105,7 +106,7 @@ fn advice_on_placement(args: &ClusterArgs, survey: &Survey, best: &StoreInspecti
 /// `NOKV_ADDR` may also list the lost nodes.
 fn named_nodes(args: &PlacementArgs, own: Option<&String>) -> Result<(PlacementLink, BTreeSet<String>), Failure> {
     let variable = std::env::var("NOKV_ADDR").ok().filter(|_| args.addr.is_empty()).unwrap_or_default();
-    let listed = variable.split(',').filter(|address| !address.trim().is_empty()).map(str::to_owned);
+    let listed = values::list(&variable).filter(|address| !address.is_empty()).map(str::to_owned);
     let link = PlacementLink::new(args.addr.iter().cloned().chain(listed));
     let mut required = PlacementLink::new(args.addr.clone()).addresses();
     required.retain(|address| Some(address) != own);

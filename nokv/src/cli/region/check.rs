@@ -12,6 +12,7 @@ use nokv_proto::nokvpb::check_region_response::Verdict;
 use nokv_proto::nokvpb::replica_digest::State;
 use nokv_proto::nokvpb::{CheckRegionResponse, ReplicaDigest};
 use nokv_proto::version::Feature;
+use nokv_server::doctor::words::counted;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::Code;
@@ -63,7 +64,7 @@ pub(crate) async fn check(args: &CheckRegionArgs) -> Result<Answer, Failure> {
         Answer::json(&json!({ "regions": results.iter().map(region_json).collect::<Vec<_>>() }))
     } else {
         let text: String = results.iter().map(region_text).collect();
-        Answer::ok(format!("{text}{passed} of {} regions passed the check\n", results.len()))
+        Answer::ok(format!("{text}{passed} of {} passed the check\n", counted(results.len() as u64, "region")))
     };
     Ok(if passed == results.len() { answer } else { answer.with_exit(Exit::Error) })
 }

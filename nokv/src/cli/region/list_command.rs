@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use nokv_server::doctor::words::{agreeing, counted};
 use nokv_topology::RegionConfig;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -52,7 +53,8 @@ async fn list(args: &ClusterArgs) -> Result<Answer, Failure> {
 
 fn fault(regions: &[SurveyedRegion]) -> Option<String> {
     let leaderless = regions.iter().filter(|region| region.leader_store().is_none()).count();
-    let leaderless = (leaderless > 0).then(|| format!("{leaderless} of {} regions have no leader", regions.len()));
+    let (all, have) = (counted(regions.len() as u64, "region"), agreeing(leaderless as u64, "has", "have"));
+    let leaderless = (leaderless > 0).then(|| format!("{leaderless} of {all} {have} no leader"));
     let gap = has_gap(regions).then(|| "some key ranges are on no store that responds".to_owned());
     leaderless.into_iter().chain(gap).reduce(|one, other| format!("{one}; {other}"))
 }

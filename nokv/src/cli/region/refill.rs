@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use nokv_proto::errors;
 use nokv_proto::metapb::{self, PeerRole};
+use nokv_server::doctor::words::counted;
 use serde_json::json;
 
 use super::args::{AddPeerArgs, RefillArgs, RemovePeerArgs};
@@ -24,9 +25,9 @@ pub(crate) async fn refill(args: &RefillArgs) -> Result<Answer, Failure> {
         replaced.map_err(|failure| Failure {
             text: errors::context(format!("region {region}"), &failure.text),
             advice: Some(format!(
-                "{} regions were refilled; if region {region} has no peer on store {store}, run `nokv region add-peer \
+                "refilled {}; if region {region} has no peer on store {store}, run `nokv region add-peer \
                  {region} {store}`, then run refill again",
-                refilled.len()
+                counted(refilled.len() as u64, "region")
             )),
             ..failure
         })?;
@@ -38,7 +39,7 @@ pub(crate) async fn refill(args: &RefillArgs) -> Result<Answer, Failure> {
     let names: Vec<_> = refilled.iter().map(u64::to_string).collect();
     Ok(Answer::ok(match names.len() {
         0 => format!("store {store} has all its peers; nothing to do\n"),
-        count => format!("store {store} has new peers for {count} regions: {}\n", names.join(", ")),
+        count => format!("store {store} has new peers for {}: {}\n", counted(count as u64, "region"), names.join(", ")),
     }))
 }
 

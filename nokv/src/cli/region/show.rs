@@ -6,6 +6,7 @@ use nokv_percolator::Key;
 use nokv_proto::metapb::{self, PeerRole};
 use nokv_proto::nokvpb::peer_progress::State;
 use nokv_proto::nokvpb::{PeerProgress, RaftRole, RegionOnStore};
+use nokv_server::doctor::words::counted;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ pub(crate) fn text(region_id: u64, picture: &Picture, names: &Names) -> String {
         }
     );
     out.push_str(&match picture.leader().and_then(size) {
-        Some((bytes, records)) => format!("about {} in {records} records\n", mebibytes(bytes)),
+        Some((bytes, records)) => format!("about {} in {}\n", mebibytes(bytes), counted(records, "record")),
         None => "size not known yet\n".to_owned(),
     });
     let mut table =

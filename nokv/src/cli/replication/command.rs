@@ -112,8 +112,12 @@ impl From<Error> for Failure {
         let (reason, advice) = match (&error, error.code()) {
             (Error::Refused(_), _) => return Failure::refused(text),
             (Error::Lagging { .. }, _) => ("unavailable", "check that `nokv replication run` is running"),
-            (_, ErrorCode::PermissionDenied) => {
-                ("not_permitted", "replication needs the right `admin` and `readwrite` on all keys, in both clusters")
+            (_, ErrorCode::PermissionDenied) => (
+                "not_permitted",
+                "replication needs the permissions `admin` and `readwrite` on all keys, in both clusters",
+            ),
+            (_, ErrorCode::CertificateRejected) if released::lacks_tls(&text) => {
+                ("unavailable", "that cluster does not use TLS; omit --certs-dir or --peer-certs-dir")
             }
             (_, ErrorCode::Unauthenticated | ErrorCode::CertificateRejected) => {
                 ("not_permitted", "check that cluster's credentials: --certs-dir, --user and --token-file, or --peer-*")

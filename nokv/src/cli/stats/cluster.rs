@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use nokv_client::PlacementLink;
 use nokv_proto::nokvpb::StoreStatistics;
+use nokv_server::doctor::words::{agreeing, counted};
 use nokv_server::statistics::Rates;
 use nokv_topology::Topology;
 use tokio::time::{sleep, timeout};
@@ -43,7 +44,8 @@ pub(super) async fn run(args: &ClusterArgs, watch: Option<Duration>) -> Result<A
             return Ok(match later.values().filter(|statistics| statistics.is_err()).count() {
                 0 => stores.noted(Answer::ok(text), None),
                 n => {
-                    let note = format!("{n} of {} stores are unavailable", later.len());
+                    let all = counted(later.len() as u64, "store");
+                    let note = format!("{n} of {all} {} unavailable", agreeing(n as u64, "is", "are"));
                     stores.noted(Answer::ok(text).with_exit(Exit::Error), Some(note))
                 }
             });

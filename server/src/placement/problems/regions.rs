@@ -11,6 +11,7 @@ use nokv_raftstore::{StoreId, has_quorum};
 
 use super::census::RegionCounts;
 use crate::disk_space::default_reserve;
+use crate::doctor::words::{agreeing, counted};
 use crate::placement::leader::health::{DISCONNECTED_MS, StoreHealth, Trouble};
 use crate::placement::leader::leader_state::LeaderState;
 
@@ -22,6 +23,11 @@ pub(crate) const FOLLOW_REPAIR: &str =
     "start the nodes that are down, or follow the repair with `nokv operator list`, which needs stores with free space";
 const MORE_STORES: &str = "add nodes with --join, or lower the number with `nokv cluster set replicas`";
 pub(crate) const FREE_SPACE: &str = "enlarge the disk, add a node, or delete data";
+
+/// "1 region has" or "2 regions have".
+fn regions_that(count: u64, singular: &str, plural: &str) -> String {
+    format!("{} {}", counted(count, "region"), agreeing(count, singular, plural))
+}
 
 /// What the health of a region depends on, beside its own report.
 #[derive(Debug, Default)]
@@ -104,11 +110,11 @@ pub(super) fn problems(
         }
     }
     if let count @ 1.. = counts.without_majority {
-        let cause = format!("{count} regions have no majority and are unavailable");
+        let cause = regions_that(count, "has no majority and is unavailable", "have no majority and are unavailable");
         problems.push(Problem::failure("regions", cause, START_NODES));
     }
     if let count @ 1.. = counts.without_leader {
-        problems.push(Problem::failure("regions", format!("{count} regions have no known leader"), FIND));
+        problems.push(Problem::failure("regions", regions_that(count, "has", "have") + " no known leader", FIND));
     }
     if let count @ 1.. = counts.lacking_replicas {
         let (stores, wanted) = (state.stores_up().count(), state.wanted_replicas());
@@ -116,14 +122,14 @@ pub(super) fn problems(
             true => &format!("{wanted} replicas need {wanted} stores, and the cluster has {stores}; {MORE_STORES}"),
             false => FOLLOW_REPAIR,
         };
-        problems.push(Problem::warning("regions", format!("{count} regions have too few replicas"), remedy));
+        problems.push(Problem::warning("regions", regions_that(count, "has", "have") + " too few replicas", remedy));
     }
     // Every split leaves a gap for a moment.
     if state.regions().has_gap() {
         problems.push(Problem::warning("regions", "some key ranges are not covered by any known region", FIND));
     }
     if let (uneven @ 1.., Some(label)) = (counts.uneven, state.settings().location_labels.first()) {
-        let cause = format!("{uneven} regions are not yet evenly distributed by label {label}");
+        let cause = format!("{} not yet evenly distributed by label {label}", regions_that(uneven, "is", "are"));
         problems.push(Problem::warning("regions", cause, "follow the moves with `nokv operator list`"));
     }
     problems.extend(health.inconsistencies(state.regions()));

@@ -1,0 +1,98 @@
+//! The mistakes of a new user, and what the commands say about them.
+//! No command here can connect to the default address.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use tempfile::TempDir;
+
+use super::{parse, words};
+use crate::harness::{Certificates, Node, Process, finish, get, nokv, reserved_address, run};
+
+/// So long that a test does not end if its command waits for the timeout.
+const NO_TIMEOUT: &str = "--timeout 1h";
+
+/// The advice of a command that must fail.
+fn advice(line: &str) -> String {
+    let (code, _, err) = run(&words(line));
+    assert_eq!(code, 1, "{line}: {err}");
+    err.split_once("\nadvice: ").unwrap_or_else(|| panic!("{line}: {err}")).1.to_owned()
+}
+
+#[test]
+fn an_unknown_command_leads_to_the_command_that_was_meant() {
+    for (line, suggested) in [
+        ("watch key", "'changes'"),
+        ("status", "'cluster status'"),
+        ("events", "'cluster events'"),
+        ("set store 1", "'put'"),
+        ("store ls", "'list'"),
+        ("cluster staus", "'status'"),
+        ("bakup list", "'backup'"),
+    ] {
+        let error = parse(line, &[]).unwrap_err();
+        assert!(error.contains(&format!("a similar subcommand exists: {suggested}")), "{line}: {error}");
+    }
+    let error = parse("hatch", &[]).unwrap_err();
+    assert!(error.contains("'hatch'") && !error.contains("similar"), "{error}");
+}
+
+#[test]
+fn a_forgotten_init_is_named_and_the_new_cluster_shows_its_name() {
+    let (folder, address) = (TempDir::new().unwrap(), reserved_address());
+    let flags = ["--addr", &address, "--join", &address, "--cluster-name", "shop"];
+    let process = Process::spawn(&mut Node::command(folder.path(), &flags));
+    assert!(process.logs("waiting to join").contains("WARN"));
+    for command in ["cluster status", "regions", "get k"] {
+        let advice = advice(&format!("{command} --addr {address} --timeout 3"));
+        assert!(advice.contains("`nokv cluster init`") && !advice.contains("recover"), "{command}: {advice}");
+    }
+
+    assert_eq!(run(&["cluster", "init", "--addr", &address]).0, 0);
+    let node = Node::ready(process);
+    assert!(node.run(&words("cluster status")).1.contains("\nname: shop\n"));
+    assert_eq!(node.json(&words("cluster status"))["cluster_name"], "shop");
+    assert!(get(&node.status, "/ui/api/cluster").1.contains(r#""cluster_name":"shop""#));
+}
+
+#[test]
+fn certificates_for_a_plaintext_node_fail_at_once() {
+    let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
+    let node = Node::start(folder.path(), &[]);
+    let flags = format!("--addr {} --certs-dir {} {NO_TIMEOUT}", node.address, certificates.directory());
+    for command in ["cluster status", "cluster init", "get k", "put k v"] {
+        let advice = advice(&format!("{command} {flags}"));
+        assert!(advice.contains("does not use TLS"), "{command}: {advice}");
+    }
+}
+
+#[test]
+fn a_token_for_a_node_that_requires_certificates_fails_at_once() {
+    let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
+    let node = Node::start(&folder.path().join("data"), &["--certs-dir", &certificates.directory()]);
+    let (token, ca) = (folder.path().join("token"), certificates.path().join("ca.crt"));
+    fs::write(&token, "nokv_0").unwrap();
+    fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
+    let flags = format!("--addr {} --ca-path {} --token-file {}", node.address, ca.display(), token.display());
+    for command in ["cluster status", "get k"] {
+        let advice = advice(&format!("{command} {flags} {NO_TIMEOUT}"));
+        assert!(advice.contains("--tls-client-auth optional"), "{command}: {advice}");
+    }
+}
+
+#[test]
+fn a_variable_selects_the_user_unless_the_flag_does() {
+    let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
+    certificates.cert(&["create-client", "bob"]);
+    let directory = certificates.directory();
+    let node = Node::start(folder.path(), &["--certs-dir", &directory]);
+    let put = |variable: &str, flags: &[&str]| {
+        let mut command = nokv(&["put", "k", "v", "--addr", &node.address, "--certs-dir", &directory]);
+        let (code, _, err) = finish(command.args(flags).env("NOKV_USER", variable));
+        if code == 0 { Ok(()) } else { Err(err) }
+    };
+    put("bob", &[]).unwrap();
+    put("eve", &["--user", "ann"]).unwrap();
+    assert!(put("eve", &[]).unwrap_err().contains("client.eve."));
+    assert!(put("", &[]).unwrap_err().contains("several users"));
+}

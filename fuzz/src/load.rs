@@ -62,6 +62,8 @@ pub fn examples() -> Vec<Vec<u8>> {
         b"\0\xef\xbb\xbfsep=;\r\nKey;Value\r\n;\r\na;\"1\r\n\"\"2\"\"\"\r\n".to_vec(),
         b"\x35Title\nid,n,city,\n7,1.5,K\xf6ln,\n".to_vec(),
         b"\x0ba|1\rb|2".to_vec(),
+        "\0key (nokv ✓),value (nokv ✓),nokv_expires_at_ms,nokv_content_type\n'7,\"ä,\\xff\\n\\\\\\$\",'9,a/b\n".into(),
+        b"\0{\"key\":\"a\",\"value\":\"1\",\"nokv_expires_at_ms\":9,\"nokv_content_type\":\"a/b\"}\n".to_vec(),
         [0].into_iter().chain(utf16).collect(),
     ]
 }

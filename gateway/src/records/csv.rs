@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use super::escaped;
 use super::fields::{Cell, Layout, check_value_size, find, require, shown};
 use super::numbers::{altered_id, as_json, is_ambiguous};
 use super::options::parse_delimiter;
 use super::rows::{Row, Rows, is_blank};
 use super::text::Text;
-use super::{InvalidFile, Options, Record, Result};
+use super::{FileEntry, InvalidFile, Options, Result};
 
 /// The delimiters that are recognized, the most likely first.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -22,12 +23,17 @@ pub(super) struct CsvReader {
     delimiter: Option<u8>,
     rows: Option<Rows>,
     header: Option<Header>,
-    /// The first number whose point may have been a thousands separator, and the first key that looks altered.
-    doubts: [Option<String>; 2],
+    /// The first number whose point may have been a thousands separator, the first key that looks altered, and the
+    /// first row that repeats the header.
+    doubts: [Option<String>; 3],
 }
 
 #[derive(Debug)]
 struct Header {
+    /// The cells as the file or the options have them.
+    cells: Row,
+    /// True if the file is a CSV export, whose cells are escaped.
+    is_export: bool,
     /// Empty for a column without a name, which must have no content unless the value option ignores it.
     names: Vec<String>,
     /// True if the file gives the first column no name.
@@ -40,7 +46,7 @@ struct Header {
 }
 
 impl CsvReader {
-    pub(super) fn next(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
+    pub(super) fn next(&mut self, text: &mut Text, options: &Options) -> Result<Option<FileEntry>> {
         self.read(text, options).map_err(|error| error.at(format_args!("line {}", text.position.line)))
     }
 
@@ -48,7 +54,7 @@ impl CsvReader {
         self.doubts.iter().flatten().cloned().collect()
     }
 
-    fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
+    fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<FileEntry>> {
         if self.rows.is_none() {
             self.begin(text, options)?;
         }
@@ -57,18 +63,31 @@ impl CsvReader {
             let mut record = None;
             match &self.header {
                 _ if is_blank(&row) => {}
+                // An export escapes the keys that look like its header, so the row cannot be data.
+                Some(header) if header.is_export && header.is_repeated_by(&row) => {}
+                Some(header) if !header.is_export && row.iter().any(|cell| cell == escaped::VALUE) => {
+                    let advice = format!("load the export by itself, without {}", options.named("columns"));
+                    return Err(format!("the row is the header of a CSV export; {advice}").into());
+                }
                 Some(header) => {
                     header.check_quotes(&row, rows.delimiter, options)?;
                     let with_line = |doubt| format!("line {}: {doubt}", text.position.line);
-                    if let [number @ None, _] = &mut self.doubts {
+                    if let [number @ None, _, _] = &mut self.doubts {
                         *number = header.check_points(&row, rows.delimiter, options)?.map(with_line);
                     }
-                    if let [_, key @ None] = &mut self.doubts {
+                    if let [_, key @ None, _] = &mut self.doubts {
                         *key = header.doubtful_key(&row, &rows.are_quoted).map(with_line);
+                    }
+                    if let [_, _, repeated @ None] = &mut self.doubts {
+                        *repeated = header.is_repeated_by(&row).then(|| with_line(repeated_header(options)));
                     }
                     record = Some(header.record(row, &rows.are_quoted, options)?);
                 }
-                None => self.header = Some(Header::of(&row, &rows.are_quoted, options).map_err(with_header_advice)?),
+                None if escaped::is_header(&row) => self.header = Some(Header::of_export(row, options)?),
+                None => {
+                    let header = Header::of(&row, &rows.are_quoted, options);
+                    self.header = Some(header.map_err(|error| with_header_advice(&error, options))?);
+                }
             }
             text.advance(bytes);
             if record.is_some() {
@@ -126,7 +145,8 @@ fn detect_delimiter(window: &[u8], options: &Options) -> Result<u8> {
         !matches!(find(&names, options.key.as_deref().unwrap_or("key"), "column"), Ok(None))
     };
     if options.columns.len() > 1 && first_rows.iter().filter(|(_, row)| fits(row)).count() > 1 {
-        return Err("the first row fits more than one delimiter; name it with the delimiter option".into());
+        let option = options.named("delimiter");
+        return Err(format!("the first row fits more than one delimiter; name it with {option}").into());
     }
     // R's `write.table` puts spaces between quoted names, which is invalid with any other delimiter.
     if first_rows.iter().all(|(_, row)| row.is_empty()) && first_row(window, b' ', options).is_some_and(|it| fits(&it))
@@ -151,15 +171,23 @@ fn first_row(mut window: &[u8], delimiter: u8, options: &Options) -> Option<Row>
 
 fn not_a_number(cell: &str, column: &str, options: &Options) -> InvalidFile {
     let advice = match ['.', ','].into_iter().any(|mark| as_json(cell, Some(mark)).is_some()) {
-        true => "set the decimal option to the file's decimal mark, point or comma",
-        false => "correct it, or omit the column from the numbers option",
+        true => format!("set {} to the file's decimal mark, point or comma", options.named("decimal")),
+        false => format!("correct it, or omit the column from {}", options.named("numbers")),
     };
     let (cell, column, mark) = (shown(cell), shown(column), options.decimal_mark.unwrap_or('.'));
     format!("{cell} in column {column} is not a number such as 1234{mark}5; {advice}").into()
 }
 
-fn with_header_advice(error: InvalidFile) -> InvalidFile {
-    format!("{error}. If this line is not the header, use the skip or columns option").into()
+fn with_header_advice(error: &InvalidFile, options: &Options) -> InvalidFile {
+    let (skip, columns) = (options.named("skip"), options.named("columns"));
+    format!("{error}. If this line is not the header, use {skip} or {columns}").into()
+}
+
+/// The row is not skipped, because it may be data: `key,value` is a valid pair.
+fn repeated_header(options: &Options) -> String {
+    let advice =
+        format!("if the row is not data, delete its key, and remove the line or use {}", options.named("skip"));
+    format!("the row repeats the header, and is stored as a record; {advice}")
 }
 
 impl Header {
@@ -184,7 +212,25 @@ impl Header {
         let has_space = |(at, name): (usize, &String)| name.starts_with(' ') && are_quoted.get(at) != Some(&true);
         let is_spaced = names.len() > 1 && row.iter().enumerate().take(names.len()).skip(1).all(has_space);
         let are_numbers = (0..names.len()).map(|at| numbers.contains(&at)).collect();
-        Ok(Self { names, has_labels, are_numbers, is_spaced, layout })
+        Ok(Self { cells: row.to_vec(), is_export: false, names, has_labels, are_numbers, is_spaced, layout })
+    }
+
+    fn of_export(row: Row, options: &Options) -> Result<Self> {
+        let given = [("key", &options.key), ("value", &options.value)];
+        if let Some((name, _)) = given.iter().find(|(_, column)| column.is_some()) {
+            return Err(format!("{} does not apply to a CSV export: omit it", options.named(name)).into());
+        }
+        let header = Self::of(&escaped::field_names(&row)?, &[], options)?;
+        Ok(Self { cells: row, is_export: true, ..header })
+    }
+
+    /// True if `row` is the header again, as in concatenated files. A byte-order mark there hides the opening quote.
+    fn is_repeated_by(&self, row: &[String]) -> bool {
+        let is_same = |(name, cell): (&String, &String)| {
+            let cell = cell.strip_prefix('\u{feff}').map_or(cell.as_str(), |rest| rest.trim_matches('"'));
+            name.trim().eq_ignore_ascii_case(cell.trim())
+        };
+        row.len() >= self.names.len() && self.cells.iter().zip(row).all(is_same)
     }
 
     /// Refuses a quoted cell that may be whole rows between two stray quotes: many programs that write tabs or bars
@@ -197,7 +243,8 @@ impl Header {
             cell.contains(['\r', '\n']) && cell.split(char::from(delimiter)).count() >= self.names.len()
         };
         let Some(at) = row.iter().position(has_rows) else { return Ok(()) };
-        let advice = "set the quotes option to off if quotes are ordinary text, or to on if this is one cell";
+        let quotes = options.named("quotes");
+        let advice = format!("set {quotes} to off if quotes are ordinary text, or to on if this is one cell");
         Err(format!("cell {} begins with a quote, and seems to contain further rows; {advice}", at + 1).into())
     }
 
@@ -211,10 +258,10 @@ impl Header {
         let found = cells.find(|((cell, _), is_number)| **is_number && is_ambiguous(cell.trim()));
         let Some(((cell, name), _)) = found else { return Ok(None) };
         let doubt = format!(
-            "{} in column {} may have a decimal point or a thousands separator; set the decimal option to point or \
-             comma",
+            "{} in column {} may have a decimal point or a thousands separator; set {} to point or comma",
             shown(cell),
-            shown(name)
+            shown(name),
+            options.named("decimal")
         );
         if delimiter == b';' { Err(doubt.into()) } else { Ok(Some(format!("{doubt} (point was assumed)"))) }
     }
@@ -229,16 +276,15 @@ impl Header {
         let advice = match self.names.get(at) {
             Some(name) if !name.is_empty() || options.value.is_some() => return Ok(()),
             _ if cell.is_empty() || (at == 0 && cell.parse::<u64>().is_ok()) => return Ok(()),
-            Some(_) => "name the column, or choose one column with the value option",
-            None => {
-                "name the column, or quote the cells that contain the delimiter (R's write.table needs \
+            Some(_) => format!("name the column, or choose one column with {}", options.named("value")),
+            None => "name the column, or quote the cells that contain the delimiter (R's write.table needs \
                  row.names=FALSE or col.names=NA)"
-            }
+                .to_owned(),
         };
         Err(format!("cell {} has no column name in the header; {advice}", at + 1).into())
     }
 
-    fn record(&self, mut row: Row, are_quoted: &[bool], options: &Options) -> Result<Record> {
+    fn record(&self, mut row: Row, are_quoted: &[bool], options: &Options) -> Result<FileEntry> {
         let unquoted = row.iter_mut().zip(are_quoted).skip(1).filter(|(_, is_quoted)| !**is_quoted);
         for cell in unquoted.map(|(cell, _)| cell).filter(|cell| self.is_spaced && cell.starts_with(' ')) {
             cell.remove(0);
@@ -251,7 +297,11 @@ impl Header {
             return Err(format!("the row has only {cells} of {columns} cells").into());
         }
         row.iter().enumerate().try_for_each(|(at, cell)| self.check_named(at, cell.trim(), options))?;
-        let cell = |at: usize| Ok(row.get(at).cloned().map_or(Cell::Null, Cell::Text));
+        let cell = |at: usize| match row.get(at) {
+            None => Ok(Cell::Null),
+            Some(cell) if self.is_export => escaped::unescape(cell).map(Cell::Bytes),
+            Some(cell) => Ok(Cell::Text(cell.clone())),
+        };
         self.layout.record(cell, || self.object(&row, options), options)
     }
 

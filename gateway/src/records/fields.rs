@@ -9,14 +9,19 @@ use bytes::Bytes;
 use nokv_spaces::is_reserved;
 
 use super::options::NO_TTL;
-use super::{InvalidFile, Options, Record, Result};
+use super::{FileEntry, InvalidFile, Options, Record, Result};
 use crate::http::TTL_MAX;
 
 /// The limits of a cluster and of an embedded store.
 const KEY_BYTES_MAX: usize = 64 << 10;
 const VALUE_BYTES_MAX: usize = 4 << 20;
+const CONTENT_TYPE_BYTES_MAX: usize = 255;
+/// The fields that the export of a space or a bucket adds. The prefix keeps them apart from the fields of other files.
+pub(super) const EXPIRES_AT: &str = "nokv_expires_at_ms";
+pub(super) const CONTENT_TYPE: &str = "nokv_content_type";
 /// The fields of a pair. The first four are in the order of a pair that is written as a JSON array.
-pub(super) const PAIR_FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "ttl"];
+pub(super) const PAIR_FIELDS: [&str; 7] =
+    ["key", "key_base64", "value", "value_base64", "ttl", EXPIRES_AT, CONTENT_TYPE];
 /// How much of the input an error message quotes.
 const SHOWN_CHARS: usize = 40;
 const SHOWN_NAMES: usize = 10;
@@ -27,13 +32,27 @@ pub(super) enum Cell {
     Text(String),
     /// A JSON number, boolean, array or object.
     Json(String),
+    /// A cell of a CSV export, unescaped.
+    Bytes(Vec<u8>),
+}
+
+impl Cell {
+    /// The content as text; `None` if it is null or blank.
+    fn into_text(self) -> Option<String> {
+        let text = match self {
+            Self::Null => return None,
+            Self::Text(text) | Self::Json(text) => text,
+            Self::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        };
+        Some(text).filter(|text| !text.trim().is_empty())
+    }
 }
 
 /// Where the parts of a record are, as indexes of its fields.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     /// In the order of [`PAIR_FIELDS`].
-    fields: [Option<usize>; 5],
+    fields: [Option<usize>; 7],
     /// True if the value is the whole record.
     is_whole: bool,
     /// True if options name the fields. Others are then ignored, unless they say that a named one is hexadecimal.
@@ -51,7 +70,7 @@ impl Layout {
                 let name = names.get(at)?.as_ref();
                 names.iter().position(|other| other.as_ref().strip_suffix("_base64") == Some(name))
             };
-            layout.fields = [Some(key), base64_of(key), value, value.and_then(base64_of), None];
+            layout.fields = [Some(key), base64_of(key), value, value.and_then(base64_of), None, None, None];
             layout.is_named = true;
             return Ok(layout);
         }
@@ -62,14 +81,20 @@ impl Layout {
         let other = others.find(|(at, name)| !name.is_empty() && !layout.fields.contains(&Some(*at)));
         Err(match (layout.fields, other) {
             ([None, None, ..], _) => {
-                format!("{}; name the {noun} that holds the key with the key option", missing(names, "key", noun))
+                format!(
+                    "{}; name the {noun} that holds the key with {}",
+                    missing(names, "key", noun),
+                    options.named("key")
+                )
             }
             (_, Some((_, other))) => format!(
-                "unexpected {noun} {}: a pair has only key, value and ttl; name the key with the key option to store \
-                 whole records, or one {noun} to store with the value option",
-                shown(other)
+                "unexpected {noun} {}: a pair has only key, value and ttl; name the key with {} to store whole \
+                 records, or one {noun} to store with {}",
+                shown(other),
+                options.named("key"),
+                options.named("value")
             ),
-            ([_, _, None, None, _], None) => missing(names, "value", noun),
+            ([_, _, None, None, ..], None) => missing(names, "value", noun),
             _ => return Ok(layout),
         }
         .into())
@@ -86,8 +111,9 @@ impl Layout {
         cell: impl Fn(usize) -> Result<Cell>,
         whole: impl FnOnce() -> Result<Vec<u8>>,
         options: &Options,
-    ) -> Result<Record> {
-        let [key, key_base64, value, value_base64, ttl] = self.fields.map(|at| at.map_or(Ok(Cell::Null), &cell));
+    ) -> Result<FileEntry> {
+        let [key, key_base64, value, value_base64, ttl, expires_at, content_type] =
+            self.fields.map(|at| at.map_or(Ok(Cell::Null), &cell));
         let (key, is_json) = self.part("key", key?, key_base64?)?;
         if is_json && !key.first().is_some_and(|first| *first == b'-' || first.is_ascii_digit()) {
             let advice = "name a nested field as in user.id, or write one object per row (pandas: orient=\"records\")";
@@ -95,11 +121,10 @@ impl Layout {
         }
         let (value, is_json) =
             if self.is_whole { (whole()?.into(), true) } else { self.part("value", value?, value_base64?)? };
-        let ttl = match ttl? {
-            Cell::Text(text) | Cell::Json(text) if !text.trim().is_empty() => Some(parse_ttl(text.trim())?),
-            _ => None,
-        };
-        finish(Record { key, value, ttl, is_json }, options)
+        let ttl = ttl?.into_text().map(|text| parse_ttl(text.trim())).transpose()?;
+        let expires_at_ms = expires_at?.into_text().map(|text| parse_expiry(text.trim())).transpose()?;
+        let record = Record { key, value, ttl, is_json };
+        finish(FileEntry { record, expires_at_ms, media_type: content_type?.into_text() }, options)
     }
 
     /// As [`bytes_of`]. The command line prints bytes that are no text in both fields, as `hex:…` and as base64.
@@ -118,6 +143,7 @@ impl Layout {
 fn bytes_of(what: &str, plain: Cell, base64: Cell) -> Result<(Bytes, bool)> {
     match (plain, base64) {
         (Cell::Text(text), Cell::Null) => Ok((text.into(), false)),
+        (Cell::Bytes(bytes), Cell::Null) => Ok((bytes.into(), false)),
         (Cell::Json(text), Cell::Null) => Ok((text.into(), true)),
         (Cell::Null, Cell::Text(text)) => match STANDARD.decode(text) {
             Ok(bytes) => Ok((bytes.into(), false)),
@@ -132,20 +158,25 @@ fn bytes_of(what: &str, plain: Cell, base64: Cell) -> Result<(Bytes, bool)> {
 }
 
 /// Applies the prefix and the default time to live, and refuses what the destination would refuse.
-pub(super) fn finish(mut record: Record, options: &Options) -> Result<Record> {
+pub(super) fn finish(mut entry: FileEntry, options: &Options) -> Result<FileEntry> {
+    let (record, expires) = (&mut entry.record, entry.expires_at_ms.is_some());
     if record.key.is_empty() {
         return Err("the key is empty".into());
     }
     if !options.prefix.is_empty() {
         record.key = [&options.prefix[..], &record.key].concat().into();
     }
-    record.ttl = record.ttl.or(options.ttl);
+    if expires && record.ttl.is_some() {
+        return Err(format!("ttl and {EXPIRES_AT} are mutually exclusive: omit one").into());
+    }
+    record.ttl = record.ttl.or(options.ttl).filter(|_| !expires);
+    check_size("content type", entry.media_type.as_ref().map_or(0, String::len), CONTENT_TYPE_BYTES_MAX)?;
     check_size("key", record.key.len(), KEY_BYTES_MAX)?;
     check_value_size(record.value.len())?;
     match options.is_for_bucket {
-        false if record.ttl.is_some() => Err(NO_TTL.into()),
+        false if expires || record.ttl.is_some() => Err(NO_TTL.into()),
         false if is_reserved(&record.key) => Err("keys that begin with FF 4E 4B are reserved: use another key".into()),
-        _ => Ok(record),
+        _ => Ok(entry),
     }
 }
 
@@ -164,6 +195,10 @@ pub(super) fn parse_ttl(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().filter(|seconds| (1..=TTL_MAX).contains(seconds));
     let invalid = || format!("invalid ttl {}: expected a whole number of seconds from 1 to {TTL_MAX}", shown(text));
     seconds.map(Duration::from_secs).ok_or_else(invalid)
+}
+
+fn parse_expiry(text: &str) -> Result<u64, String> {
+    text.parse().map_err(|_| format!("invalid {EXPIRES_AT} {}: expected a Unix time in milliseconds", shown(text)))
 }
 
 /// The index of the field `wanted`; in another letter case only if none has exactly this name.

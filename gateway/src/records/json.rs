@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::fields::{Cell, Layout, PAIR_FIELDS, find};
 use super::numbers::altered_id;
 use super::text::{Position, Text};
-use super::{FIELDS_MAX, InvalidFile, Options, RECORD_BYTES_MAX, Record, Result};
+use super::{FIELDS_MAX, FileEntry, InvalidFile, Options, RECORD_BYTES_MAX, Result};
 
 #[derive(Debug, Default)]
 pub(super) struct JsonReader {
@@ -91,14 +91,14 @@ impl Scan {
 }
 
 impl JsonReader {
-    pub(super) fn next(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
+    pub(super) fn next(&mut self, text: &mut Text, options: &Options) -> Result<Option<FileEntry>> {
         self.read(text, options).map_err(|error| match (self.place, text.position.line) {
             (Place::Top, line) => error.at(format_args!("line {line}")),
             (_, line) => error.at(format_args!("line {line}, element {}", self.elements + 1)),
         })
     }
 
-    fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<Record>> {
+    fn read(&mut self, text: &mut Text, options: &Options) -> Result<Option<FileEntry>> {
         let find = if options.is_map { Self::find_member } else { Self::find_record };
         if self.scan.bytes == 0 && !find(self, text)? {
             return Ok(None);
@@ -181,7 +181,7 @@ fn not_an_object(input: &[u8]) -> InvalidFile {
     format!("expected a JSON object such as {{\"key\":\"a\",\"value\":\"1\"}}, but found {first:?}").into()
 }
 
-fn record(input: &[u8], start: Position, options: &Options, warning: &mut Option<String>) -> Result<Record> {
+fn record(input: &[u8], start: Position, options: &Options, warning: &mut Option<String>) -> Result<FileEntry> {
     let (mut names, mut values) = if options.is_map {
         (vec!["key".to_owned(), "value".to_owned()], member(input, start)?.to_vec())
     } else if input.starts_with(b"[") {
@@ -210,8 +210,9 @@ fn record(input: &[u8], start: Position, options: &Options, warning: &mut Option
     let with_advice = |error| match values.iter().any(|value| value.get().starts_with('[')) {
         true => format!("{error}. If the records are in an array, extract it: jq -c '.NAME[]'"),
         false => format!(
-            "{error}. If the names of the fields are the keys, use the map option; if they are whole columns, write \
-             one object per row (pandas: orient=\"records\")"
+            "{error}. If the names of the fields are the keys, use {}; if they are whole columns, write one object \
+             per row (pandas: orient=\"records\")",
+            options.named("map")
         ),
     };
     let layout = Layout::of(&names, "field", options).map_err(with_advice)?;

@@ -1,5 +1,5 @@
 //! Reads the files that users load: NDJSON, JSON arrays, CSV and exports. Pure, and shared by `POST /load`,
-//! `nokv load` and `nokv db import`.
+//! `nokv load` and `nokv db import`. Also writes the files of `nokv export`.
 //!
 //! ```text
 //!   chunks ─┬─► text, as UTF-8 ─┬─► JSON objects ─┬─► fields ─► Record
@@ -13,6 +13,7 @@
 //! | `text.rs` | encodings, line numbers, and files that are not text |
 //! | `json.rs` | objects, one after another or in an array; the members of a map |
 //! | `csv.rs`, `rows.rs` | the delimiter and the header; rows and their quotes |
+//! | `writer.rs`, `escaped.rs` | exports in every format; the header and the cells of a CSV export |
 //! | `numbers.rs` | numbers in CSV |
 //! | `repeats.rs` | counts repeated keys; the only part that may use a file |
 //! | `fields.rs` | which fields become the key, the value and the time to live |
@@ -27,6 +28,7 @@
 //! Guessing an encoding, a key column or the type of a cell: a wrong guess would store wrong data without an error.
 
 mod csv;
+mod escaped;
 mod fields;
 mod json;
 mod numbers;
@@ -34,6 +36,7 @@ mod options;
 mod repeats;
 mod rows;
 mod text;
+mod writer;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -47,6 +50,8 @@ pub use self::options::{Format, Options};
 #[doc(hidden)]
 pub use self::repeats::{Repeated, Repeats};
 use self::text::Text;
+#[doc(hidden)]
+pub use self::writer::ExportWriter;
 
 /// Maximum size of a record in the file, as UTF-8. JSON writes some bytes of a value as six.
 pub(crate) const RECORD_BYTES_MAX: usize = 26 << 20;
@@ -220,9 +225,9 @@ impl RecordReader {
                     None => None,
                 };
                 if record.is_none() {
-                    text.check_encoding()?;
+                    text.check_encoding(&self.options)?;
                 }
-                Ok(record.map(FileEntry::from))
+                Ok(record)
             }
         }
     }
@@ -234,12 +239,8 @@ fn exported(key: Bytes, value: Bytes, is_encoded: bool, options: &Options) -> Re
     let Ok(Value { type_: Type::Bytes, ends_at_ms, media_type, payload }) = value else {
         return Err("invalid export: an entry is corrupt".into());
     };
-    if ends_at_ms.is_some() && !options.is_for_bucket {
-        return Err(options::NO_TTL.into());
-    }
-    let mut record = fields::finish(Record { key, value: payload, ..Record::default() }, options)?;
-    record.ttl = record.ttl.filter(|_| ends_at_ms.is_none());
-    Ok(FileEntry { record, expires_at_ms: ends_at_ms, media_type })
+    let record = Record { key, value: payload, ..Record::default() };
+    fields::finish(FileEntry { record, expires_at_ms: ends_at_ms, media_type }, options)
 }
 
 /// The state for a file that begins with `head`.

@@ -1,5 +1,5 @@
 //! The options of a load. Query parameters and flags have the same names and values, and are parsed here.
-//! Error messages therefore say "the key option" for both `?key=` and `--key`.
+//! Error messages name an option with [`Options::named`]: `--key` on the command line, "the key option" elsewhere.
 
 use std::time::Duration;
 
@@ -40,6 +40,7 @@ pub struct Options {
     /// Whether quotes enclose cells. `None`: they do, unless that is in doubt.
     pub(super) quotes: Option<bool>,
     pub(super) is_map: bool,
+    are_flags: bool,
 }
 
 impl Options {
@@ -54,16 +55,29 @@ impl Options {
         Self { format, is_for_bucket, ..Self::default() }
     }
 
+    /// The same options, which error messages name as command-line flags.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_command_line(self) -> Self {
+        Self { are_flags: true, ..self }
+    }
+
+    /// An option as error messages name it.
+    pub(super) fn named(&self, name: &str) -> String {
+        if self.are_flags { format!("--{name}") } else { format!("the {name} option") }
+    }
+
     /// Sets an option.
     ///
     /// # Errors
     /// A message that says which values the option accepts.
     pub fn set(&mut self, name: &str, value: &[u8]) -> Result<(), String> {
         let text = String::from_utf8_lossy(value);
-        let invalid = |expected: &str| format!("invalid {name} option {}: expected {expected}", shown(&text));
+        let option = self.named(name);
+        let invalid = |expected: &str| format!("invalid value {} for {option}: expected {expected}", shown(&text));
         let list = || text.split(',').map(|name| name.trim().to_owned()).collect();
         match name {
-            _ if value.is_empty() => return Err(format!("the {name} option is empty: specify a value, or omit it")),
+            _ if value.is_empty() => return Err(format!("{option} is empty: specify a value, or omit it")),
             "key" => self.key = Some(text.into_owned()),
             "value" => self.value = Some(text.into_owned()),
             "prefix" => self.prefix = value.to_vec(),
@@ -118,13 +132,14 @@ impl Options {
                 Format::Csv => "CSV",
                 Format::Export => "an export",
             };
-            return Err(format!("the {name} option does not apply to {format}: omit it").into());
+            return Err(format!("{} does not apply to {format}: omit it", self.named(name)).into());
         }
+        let [decimal, numbers, key, value] = ["decimal", "numbers", "key", "value"].map(|name| self.named(name));
         if self.decimal_mark.is_some() && self.numbers.is_empty() {
-            return Err("the decimal option applies to the columns of the numbers option: name them".into());
+            return Err(format!("{decimal} applies to the columns of {numbers}: name them").into());
         }
         if !self.numbers.is_empty() && (self.key.is_none() || self.value.is_some()) {
-            return Err("the numbers option applies to whole rows: use it with the key option, without value".into());
+            return Err(format!("{numbers} applies to whole rows: use it with {key}, and without {value}").into());
         }
         Ok(())
     }

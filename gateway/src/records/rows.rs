@@ -5,9 +5,6 @@ use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
 use super::{FIELDS_MAX, Options, RECORD_BYTES_MAX, Result};
 
-const QUOTING: &str = "close each quoted cell, and write a quote inside it as two (R: qmethod=\"double\"); if \
-                       quotes are ordinary text in this file, set the quotes option to off";
-
 /// The cells of a row; none for an empty line.
 pub(super) type Row = Vec<String>;
 
@@ -16,6 +13,8 @@ pub(super) struct Rows {
     parser: Reader,
     pub(super) delimiter: u8,
     has_quotes: bool,
+    /// The advice in an error about quotes.
+    quoting: String,
     /// Bytes of the current row that are parsed, and where its current cell begins.
     parsed: usize,
     cell_start: usize,
@@ -31,10 +30,16 @@ impl Rows {
         let mut parser = ReaderBuilder::new().delimiter(delimiter).quoting(has_quotes).build();
         // Its first call strips a byte-order mark, but only if that arrives in one piece.
         parser.read_field(b"\n", &mut [0]);
+        let quoting = format!(
+            "close each quoted cell, and write a quote inside it as two (R: qmethod=\"double\"); if quotes are \
+             ordinary text in this file, set {} to off",
+            options.named("quotes")
+        );
         Self {
             parser,
             delimiter,
             has_quotes,
+            quoting,
             parsed: 0,
             cell_start: 0,
             cell: Vec::new(),
@@ -55,7 +60,7 @@ impl Rows {
         loop {
             let rest = input.split_at(self.parsed).1;
             if self.parsed == RECORD_BYTES_MAX {
-                return Err(format!("the row is longer than {RECORD_BYTES_MAX} bytes; {QUOTING}").into());
+                return Err(format!("the row is longer than {RECORD_BYTES_MAX} bytes; {}", self.quoting).into());
             }
             if rest.is_empty() && !is_complete {
                 return Ok(None);
@@ -74,7 +79,9 @@ impl Rows {
                         return Ok(Some((std::mem::take(&mut self.row), std::mem::take(&mut self.parsed))));
                     }
                 }
-                _ if rest.is_empty() => return Err(format!("the input ends inside a quoted cell; {QUOTING}").into()),
+                _ if rest.is_empty() => {
+                    return Err(format!("the input ends inside a quoted cell; {}", self.quoting).into());
+                }
                 _ => {}
             }
         }
@@ -86,7 +93,8 @@ impl Rows {
         if let Some(quoted) = quoted {
             let escaped = self.cell.iter().flat_map(|byte| std::iter::repeat_n(byte, 1 + usize::from(*byte == b'"')));
             if !escaped.chain(b"\"").eq(quoted) {
-                return Err(format!("cell {} continues after its closing quote; {QUOTING}", self.row.len() + 1).into());
+                let cell = self.row.len() + 1;
+                return Err(format!("cell {cell} continues after its closing quote; {}", self.quoting).into());
             }
         }
         if self.row.len() == FIELDS_MAX {

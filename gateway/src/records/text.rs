@@ -3,7 +3,7 @@
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::{EXPORT_SIGNATURE, Result};
+use super::{EXPORT_SIGNATURE, Options, Result};
 
 /// Bytes at the start of a file from which its format and its delimiter are recognized.
 const WINDOW_BYTES: usize = 64 << 10;
@@ -132,14 +132,15 @@ impl Text {
     }
 
     /// Fails if invalid bytes follow the unread text.
-    pub(super) fn check_encoding(&self) -> Result<()> {
+    pub(super) fn check_encoding(&self, options: &Options) -> Result<()> {
         if self.end != Some(End::Malformed) {
             return Ok(());
         }
         let (line, encoding) = (self.position.after(self.unread()).line, self.decoder.encoding().name());
         Err(format!(
-            "line {line}: the text is not valid {encoding}; save the file as UTF-8, or name its encoding with the \
-             encoding option (Excel's \"CSV\" is windows-1252 in Western Europe and the Americas)"
+            "line {line}: the text is not valid {encoding}; save the file as UTF-8, or name its encoding with {} \
+             (Excel's \"CSV\" is windows-1252 in Western Europe and the Americas)",
+            options.named("encoding")
         )
         .into())
     }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use nokv_client::{Client, ErrorCode};
-use nokv_spaces::Layout;
 
 use crate::kv::area::Area;
 use crate::kv::bucket::Bucket;
@@ -53,7 +52,8 @@ impl BulkLoad {
     /// # Errors
     /// If the space does not exist or cannot be read.
     pub async fn begin_in_space(client: Client, space: &str) -> Result<Self, LoadError> {
-        let space = existing(&client, &BucketName::of_space(space), "space not found: create it first").await?;
+        let missing = "space not found: create it with `nokv space create NAME`";
+        let space = existing(&client, &BucketName::of_space(space), missing).await?;
         Ok(Self(Loader::new(client.with_reserved_keys(), Area::Bucket(space))))
     }
 
@@ -85,16 +85,6 @@ impl BulkLoad {
             ..LoadError::before_writing(error)
         })
     }
-}
-
-/// Where the entries of a bucket are stored, for `nokv locate`.
-///
-/// # Errors
-/// If the bucket does not exist or cannot be read.
-#[doc(hidden)]
-pub async fn bucket_layout(client: &Client, account: &str, bucket: &str) -> Result<Layout, LoadError> {
-    let name = BucketName::new(account, bucket).map_err(LoadError::before_writing)?;
-    Ok(existing(client, &name, NO_BUCKET).await?.layout.clone())
 }
 
 async fn existing(client: &Client, name: &BucketName, missing: &str) -> Result<Arc<Bucket>, LoadError> {

@@ -1,11 +1,12 @@
-//! Plain keys, a space or a bucket, for the commands that read, export, count and delete them without a gateway.
-//! Deletions are ordinary transactions, so indexes, change feeds, backups and other clusters follow them.
+//! Plain keys, a space or a bucket, for the commands that read and write them without a gateway.
+//! Writes are ordinary transactions, so indexes, change feeds, backups and other clusters follow them.
 
 use bytes::Bytes;
 use nokv_client::{Client, Error, ErrorCode, Pair, Result, ScanRange, Space, Timestamp};
 use nokv_proto::errors::tag;
 use nokv_spaces::{Layout, Value};
 
+use crate::key_set_script::{Script, ScriptOutcome};
 use crate::kv::area::Area;
 use crate::kv::buckets::{BucketName, read_record};
 use crate::kv::error::KvError;
@@ -21,6 +22,23 @@ const PAGE_KEYS: usize = 1_024;
 pub struct KeySet {
     client: Client,
     source: Source,
+}
+
+/// The direction of a scan, and whether it returns values.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ScanMode {
+    /// Descending key order.
+    pub reverse: bool,
+    /// The values may be empty.
+    pub keys_only: bool,
+}
+
+impl ScanMode {
+    /// A mode with these fields.
+    pub fn new(reverse: bool, keys_only: bool) -> Self {
+        Self { reverse, keys_only }
+    }
 }
 
 enum Source {
@@ -164,20 +182,15 @@ impl KeySet {
         }
     }
 
-    /// The first `limit` pairs of `range` as of `at`, in key order. A range of plain keys that starts among the
-    /// reserved ones has those.
-    pub async fn scan(&self, mut range: ScanRange, limit: usize, at: Timestamp) -> Result<Vec<Pair>> {
+    /// The first `limit` pairs of `range` as of `at`, in the order of `mode`. A range of plain keys includes reserved
+    /// keys only if it starts among them.
+    pub async fn scan(&self, mut range: ScanRange, limit: usize, mode: ScanMode, at: Timestamp) -> Result<Vec<Pair>> {
+        let Some(layout) = self.layout() else { return self.scan_plain(range, limit, mode, at).await };
         let (mut pairs, mut expired) = (Vec::new(), 0);
-        let Some(layout) = self.layout() else {
-            for part in range.without_reserved() {
-                pairs.extend(self.client.scan_at(part, limit - pairs.len(), at).await?);
-            }
-            return Ok(pairs);
-        };
         while pairs.len() < limit {
-            // Expired entries come in runs.
+            // Expired entries come in runs. The expiry time is in the value, so values are always read.
             let wanted = limit - pairs.len() + PAGE_KEYS.min(expired);
-            let rows = self.client.scan_layout_at(layout, range.clone(), wanted, false, false, at).await?;
+            let rows = self.client.scan_layout_at(layout, range.clone(), wanted, mode.reverse, false, at).await?;
             let last = rows.get(wanted - 1).and_then(|(last, _)| layout.strip(last));
             for row in rows {
                 match self.entry(row, at)? {
@@ -185,11 +198,40 @@ impl KeySet {
                     None => expired += 1,
                 }
             }
-            let Some(last) = last else { break };
-            range.start = behind(&last);
+            match last {
+                Some(last) if !mode.reverse => range.start = behind(&last),
+                Some(last) if last > range.start => range.end = last,
+                _ => break,
+            }
         }
         pairs.truncate(limit);
         Ok(pairs)
+    }
+
+    async fn scan_plain(&self, range: ScanRange, limit: usize, mode: ScanMode, at: Timestamp) -> Result<Vec<Pair>> {
+        let (mut parts, mut pairs, client) = (range.without_reserved(), Vec::new(), &self.client);
+        if mode.reverse {
+            parts.reverse();
+        }
+        let without_values = |keys: Vec<Bytes>| Vec::from_iter(keys.into_iter().map(|key| (key, Bytes::new())));
+        for part in parts {
+            let wanted = limit - pairs.len();
+            pairs.extend(match (mode.keys_only, mode.reverse) {
+                (false, false) => client.scan_at(part, wanted, at).await?,
+                (false, true) => client.scan_reverse_at(part, wanted, at).await?,
+                (true, false) => without_values(client.scan_keys_at(part, wanted, at).await?),
+                (true, true) => without_values(client.scan_keys_reverse_at(part, wanted, at).await?),
+            });
+        }
+        Ok(pairs)
+    }
+
+    /// Runs `script` as one transaction, and maintains the indexes of a bucket.
+    pub async fn run(&self, script: Script) -> Result<ScriptOutcome> {
+        let Source::Area(area) = &self.source else {
+            return Err(for_client(KvError::Invalid("a two-way space requires an ordinary transaction".to_owned())));
+        };
+        script.run(&self.client, area.clone()).await.map_err(for_client)
     }
 
     /// Deletes `keys` in one transaction, and returns its commit timestamp.
@@ -214,7 +256,7 @@ impl KeySet {
     }
 }
 
-fn for_client(error: KvError) -> Error {
+pub(crate) fn for_client(error: KvError) -> Error {
     match error {
         KvError::Client(error) => error,
         error => {

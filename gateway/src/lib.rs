@@ -29,6 +29,7 @@
 //! The simulator runs the gateway, so new code must follow the rules for determinism in `testing.rs`.
 
 mod accept;
+mod bucket_catalog;
 mod bulk_load;
 mod callers;
 mod contention;
@@ -39,6 +40,7 @@ mod gateway;
 pub mod grpc;
 pub mod http;
 mod key_set;
+mod key_set_script;
 mod kv;
 mod limits;
 mod listen;
@@ -51,12 +53,16 @@ pub mod testing;
 mod threads;
 mod waits;
 
-pub use bulk_load::{BulkLoad, LoadError, bucket_layout};
+#[doc(hidden)]
+pub use bucket_catalog::{BucketInfo, create_bucket, list_buckets};
+pub use bulk_load::{BulkLoad, LoadError};
 pub use denials::Denial;
 pub use expiry::ExpiryTask;
 pub use gateway::Gateway;
 #[doc(hidden)]
-pub use key_set::KeySet;
+pub use key_set::{KeySet, ScanMode};
+#[doc(hidden)]
+pub use key_set_script::{Script, ScriptOutcome};
 pub use limits::budget::limit_memory;
 #[doc(hidden)]
 pub use limits::budget::limit_requests;

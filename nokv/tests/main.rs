@@ -22,6 +22,7 @@ mod replication;
 mod restore;
 mod secure;
 mod serve_process;
+mod shell;
 mod tso_process;
 mod whole_cluster_process;
 mod wire;

@@ -130,7 +130,7 @@ pub(crate) async fn read_record(client: &Client, name: &BucketName) -> Result<Op
 }
 
 /// For whoever names one that is not there.
-pub(crate) const NO_BUCKET: &str = "bucket not found: create it first";
+pub(crate) const NO_BUCKET: &str = "bucket not found: create it with `nokv bucket create ACCOUNT/BUCKET`";
 
 /// The buckets that a gateway knows.
 #[derive(Debug, Default)]

@@ -20,6 +20,7 @@ use super::cluster::keyspace_command::KeyspaceCommandArgs;
 use super::cluster::operator_command::{OperatorCommand, OperatorCommandArgs};
 use super::cluster::slow_command::SlowArgs;
 use super::cluster::store_command::StoreCommandArgs;
+use super::data::bucket_command::BucketCommandArgs;
 use super::data::changes_command::ChangesArgs;
 use super::data::db_command::DbArgs;
 use super::data::delete_command::DeleteArgs;
@@ -45,6 +46,7 @@ use super::region::list_command::RegionsArgs;
 use super::replication::command::ReplicationArgs;
 use super::replication::two_way::TwoWayArgs;
 use super::restore_command::RestoreArgs;
+use super::shell::ShellArgs;
 use super::stats::command::StatsArgs;
 use super::stats::files::FilesArgs;
 use super::tso_command::TsoArgs;
@@ -98,6 +100,8 @@ pub(super) enum Command {
     Delete(DeleteArgs),
     /// Run several operations in one transaction
     Txn(TxnArgs),
+    /// Read and write keys at an interactive prompt, or run a script, with transactions
+    Shell(ShellArgs),
     /// Load NDJSON, a JSON array, CSV or an export, overwriting existing keys
     ///
     /// The whole file is checked first, so an invalid line writes nothing. The load is not one transaction: the exit
@@ -105,7 +109,8 @@ pub(super) enum Command {
     Load(Box<LoadArgs>),
     /// Write plain keys, a space or a bucket to a file that `nokv load` reads
     ///
-    /// The export is a snapshot, in a binary format with a checksum. Entries keep their expiry time and content type.
+    /// The export is a snapshot: binary with a checksum, CSV, or JSON Lines. In every format, entries keep their bytes,
+    /// their expiry time and their content type.
     Export(ExportArgs),
     /// Count keys
     Count(SelectionArgs),
@@ -117,6 +122,10 @@ pub(super) enum Command {
     ///
     /// A space is a named set of keys. Its entries may expire, and it may be sharded.
     Space(SpaceCommandArgs),
+    /// Create or list buckets
+    ///
+    /// A bucket is a named set of keys in an account. Gateways serve buckets over HTTP and gRPC.
+    Bucket(BucketCommandArgs),
     /// Show the shard, region and nodes that hold a key
     Locate(LocateArgs),
     /// List regions and their leaders
@@ -235,11 +244,13 @@ impl Command {
             Command::Put(args) => args.connect.output.json,
             Command::Delete(args) => args.connect.output.json,
             Command::Txn(args) => args.connect.output.json,
+            Command::Shell(args) => args.connect.output.json,
             Command::Export(args) => args.selection.connect.output.json,
             Command::Count(args) => args.connect.output.json,
             Command::Load(args) => args.connect.output.json,
             Command::Changes(args) => args.connect.output.json,
             Command::Space(args) => args.connect().output.json,
+            Command::Bucket(args) => args.connect().output.json,
             Command::Locate(args) => args.connect.output.json,
             Command::Regions(args) => args.cluster.output.json,
             Command::Region(args) => args.json(),

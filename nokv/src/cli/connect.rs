@@ -21,6 +21,7 @@ use super::conventions::parse_timeout;
 use super::exit::{Answer, Failure};
 use super::find_args::FindArgs;
 use super::runtime::runtime;
+use super::shell::Connection;
 use crate::scope_arg::ScopeArg;
 
 #[derive(Clone, Debug, Args)]
@@ -29,11 +30,14 @@ pub(super) struct ConnectArgs {
     pub(super) find: FindArgs,
     #[command(flatten)]
     pub(super) stores: StoreArgs,
-    /// URL of the timestamp server, as http://HOST:PORT [default: from the topology file, else placement]
+    /// URL of the timestamp server, as http://HOST:PORT [default: from the topology file, else the placement service]
     #[arg(long, value_name = "URL")]
     tso: Option<String>,
     #[command(flatten)]
     pub(super) output: OutputArgs,
+    /// Set if the command is a statement of `nokv shell`, which then provides the client.
+    #[arg(skip)]
+    pub(super) shared: Option<Arc<Connection>>,
 }
 
 /// How stores are reached.
@@ -64,7 +68,10 @@ impl ConnectArgs {
     where
         F: Future<Output = Result<Answer, Failure>>,
     {
-        self.with_client_on(&runtime(1)?, timestamps, command)
+        match &self.shared {
+            Some(connection) => connection.run(command),
+            None => self.with_client_on(&runtime(1)?, timestamps, command),
+        }
     }
 
     /// The same on a given runtime.

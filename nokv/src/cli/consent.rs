@@ -29,13 +29,16 @@ const UNASKED: [&str; 7] = [
 /// Whether the command names no cluster. Such a command asks on a terminal even in a script.
 static USES_DEFAULT_ADDRESS: AtomicBool = AtomicBool::new(false);
 
+/// Whether [`check_address`] has found that the command names no cluster.
+pub(super) fn uses_default_address() -> bool {
+    USES_DEFAULT_ADDRESS.load(Ordering::Relaxed)
+}
+
 /// Whether the user can be asked. A shell makes a typed command the leader of the terminal's foreground process group.
 /// A command in a script has the same terminal, but is not that leader.
 fn is_interactive() -> bool {
     let is_typed = || tcgetpgrp(io::stdin()) == Ok(Pid::this());
-    io::stdin().is_terminal()
-        && io::stderr().is_terminal()
-        && (USES_DEFAULT_ADDRESS.load(Ordering::Relaxed) || is_typed())
+    io::stdin().is_terminal() && io::stderr().is_terminal() && (uses_default_address() || is_typed())
 }
 
 #[derive(Clone, Copy, Debug, Default, Args)]

@@ -12,11 +12,13 @@
 //! | `data/`, `region/`, `cluster/`, `auth/`, `backup/`, `bench_command.rs` | the other commands |
 //! | `restore_command.rs`, `recover/` | `nokv restore`; `nokv recover` |
 //! | `names.rs` | looking up the names of spaces and buckets |
+//! | `shell/` | `nokv shell` |
 //! | `job_command.rs` | `nokv job` |
 //! | `replication/` | `nokv replication` and `nokv two-way` |
 //! | `stats/` | `nokv stats`, `nokv manifest` and `nokv vlog` |
 //! | `doctor/` | `nokv doctor`, `nokv health`, `nokv support-bundle` |
 //! | `find_args.rs`, `connect.rs`, `client_failure.rs` | finding the cluster; a client; its errors with advice |
+//! | `connection_advice.rs` | advice for mistakes in the setup, such as a missing `nokv cluster init` |
 //! | `consent.rs` | `--dry-run`, `--yes` and the question before data is discarded |
 //! | `reference_command.rs` | shell completions and manual pages |
 //! | `moment.rs`, `table.rs` | `--at`, ages and dates; tables |
@@ -31,6 +33,7 @@ mod bench_command;
 mod client_failure;
 mod cluster;
 mod connect;
+mod connection_advice;
 mod consent;
 mod conventions;
 mod data;
@@ -50,6 +53,7 @@ mod replication;
 mod restore_command;
 mod runtime;
 mod serve_command;
+mod shell;
 mod shutdown;
 mod signals;
 mod stats;
@@ -62,6 +66,7 @@ use std::process::ExitCode;
 use clap::FromArgMatches as _;
 
 use self::args::{Cli, Command};
+pub(crate) use self::conventions::parse_location;
 #[doc(hidden)]
 pub use self::conventions::{command, parse};
 pub use self::exit::{Answer, Exit, Failure};
@@ -90,11 +95,13 @@ fn dispatch(command: Command) -> Result<Answer, Failure> {
         Command::Put(args) => data::write_command::put(&args),
         Command::Delete(args) => data::delete_command::run(&args),
         Command::Txn(args) => data::txn_command::run(&args),
+        Command::Shell(args) => shell::run(&args),
         Command::Export(args) => data::export_command::export(&args),
         Command::Count(args) => data::export_command::count(&args),
         Command::Load(args) => data::load_command::run(&args),
         Command::Changes(args) => data::changes_command::run(&args),
         Command::Space(args) => data::space_command::run(&args),
+        Command::Bucket(args) => data::bucket_command::run(&args),
         Command::Locate(args) => data::locate_command::run(&args),
         Command::Regions(args) => region::list_command::run(&args),
         Command::Region(args) => region::command::run(&args),
@@ -150,24 +157,26 @@ fn print_usage(error: &clap::Error) -> ExitCode {
 }
 
 fn print(outcome: Result<Answer, Failure>, json: bool) -> ExitCode {
-    // A reader that has gone away (as in `nokv scan | head`) is no error of ours.
-    match outcome {
-        Ok(answer) => {
-            let mut out = std::io::stdout().lock();
-            if let Err(error) = out.write_all(&answer.text).and_then(|()| out.flush())
-                && error.kind() != std::io::ErrorKind::BrokenPipe
-            {
-                let failure = Failure::error(format!("failed to write to standard output: {error}"));
-                return print(Err(failure.after_change("the command has run, but its output is incomplete")), json);
-            }
-            if let Some(note) = answer.note {
-                exit::note(&note);
-            }
-            answer.exit.into()
-        }
+    match outcome.and_then(write_answer) {
+        Ok(exit) => exit.into(),
         Err(failure) => {
             crate::logging::write_last_words(&failure.render(json));
             failure.exit.into()
         }
     }
+}
+
+fn write_answer(answer: Answer) -> Result<Exit, Failure> {
+    let mut out = std::io::stdout().lock();
+    // A reader that has gone away (as in `nokv scan | head`) is no error of ours.
+    if let Err(error) = out.write_all(&answer.text).and_then(|()| out.flush())
+        && error.kind() != std::io::ErrorKind::BrokenPipe
+    {
+        let failure = Failure::error(format!("failed to write to standard output: {error}"));
+        return Err(failure.after_change("the command has run, but its output is incomplete"));
+    }
+    if let Some(note) = answer.note {
+        exit::note(&note);
+    }
+    Ok(answer.exit)
 }

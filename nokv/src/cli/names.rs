@@ -45,7 +45,9 @@ impl ClusterArgs {
     pub(super) async fn grant_on(&self, target: Target, operation: Operation) -> Result<NamedGrant, Failure> {
         let request = FindSpaceRequest { account: target.account.clone(), name: target.name.clone() };
         let found = self.ask_names(async |mut client| client.find_space(request).await).await?;
-        let missing = || Failure::not_found(&target).with_advice("check the name, or create it first");
+        let noun = if target.account.is_empty() { "space" } else { "bucket" };
+        let advice = format!("check the name, or create it with `nokv {noun} create`");
+        let missing = || Failure::not_found(&target).with_advice(advice);
         let space = Space::containing(&found.prefix).ok_or_else(missing)?;
         Ok(NamedGrant { operation, target, space, part: AccountId(found.account_id) })
     }

@@ -18,12 +18,12 @@ use super::served::Served;
 use crate::harness::{Node, Process, finish, nokv};
 
 /// The exit code and all output of a command.
-fn ask(node: &Node, command: &str, input: impl AsRef<[u8]>) -> (i32, String) {
+pub fn ask(node: &Node, command: &str, input: impl AsRef<[u8]>) -> (i32, String) {
     piped(&format!("{command} --addr {} --timeout 120", node.address), input)
 }
 
 #[track_caller]
-fn does(node: &Node, command: &str) -> String {
+pub fn does(node: &Node, command: &str) -> String {
     let (code, said) = ask(node, command, "");
     assert_eq!(code, 0, "{command}: {said}");
     said

@@ -1,6 +1,7 @@
 //! Programs that have no client of the cluster, by the built binary: a node, a gateway, and what is sent over HTTP and
 //! gRPC. The manual's commands are run as they are written there.
 
+mod bucket_commands;
 mod buckets;
 mod bulk;
 mod changes;
@@ -8,6 +9,7 @@ mod data_commands;
 mod expiry;
 mod expiry_growth;
 mod expiry_model;
+mod export_formats;
 mod files;
 mod grpc;
 mod grpc_buckets;

@@ -1,5 +1,5 @@
-//! The growth suite's row of `export`, `count` and `delete --prefix`: the bytes that a restarted node reads for a few
-//! keys, compared with a count of all.
+//! The growth suite's row of `export`, `scan`, `count` and `delete --prefix`: the bytes that a restarted node reads
+//! for a few keys, compared with a count of all.
 #![cfg(target_os = "linux")]
 
 use bytes::Bytes;
@@ -36,7 +36,14 @@ async fn commands_with_a_prefix_read_only_its_keys() {
         bytes_read(node.id()).iter().map(|(thread, bytes)| bytes - before.get(thread).unwrap_or(&0)).sum()
     };
     cost("get 00000");
-    let few = ["export /dev/null --prefix 0100", "count --prefix 0500", "delete --prefix 1000"].map(cost);
+    let few = [
+        "export /dev/null --prefix 0100",
+        "export /dev/null --format csv --prefix 0200",
+        "count --prefix 0500",
+        "scan --reverse --keys-only --prefix 1500",
+        "delete --prefix 1000",
+    ]
+    .map(cost);
     let all = cost("count");
     assert!(few.iter().all(|few| few * 5 < all), "{few:?} of {all} bytes");
 }

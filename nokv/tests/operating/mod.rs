@@ -26,6 +26,7 @@ mod gc_states;
 mod installed;
 mod keyspaces;
 mod large_responses;
+mod local_cluster;
 mod log_backup;
 mod named_keys;
 mod observing;

@@ -127,7 +127,7 @@ impl OwnerArgs {
 }
 
 /// A progress line in indicatif's `template`, which disappears when it is dropped.
-pub(super) fn progress_bar(template: &str) -> ProgressBar {
+pub(crate) fn progress_bar(template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::new(0).with_style(style)
 }

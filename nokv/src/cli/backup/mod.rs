@@ -10,7 +10,7 @@
 //! | `log.rs` | the log backup |
 //! | `calls.rs` | calls that take long, and their progress bar |
 
-mod calls;
+pub(super) mod calls;
 mod catalog;
 pub(super) mod command;
 mod create;

@@ -8,7 +8,7 @@ type Groups = [(&'static str, &'static str)];
 
 const COMMANDS: &Groups = &[
     ("Servers", "serve gateway tso"),
-    ("Data", "get scan count put delete txn load export changes space keyspace snapshot locate"),
+    ("Data", "get scan count put delete txn shell load export changes space bucket keyspace snapshot locate"),
     ("Cluster", "cluster store regions region operator job gc config"),
     ("Monitoring", "health doctor stats slow support-bundle bench"),
     ("Backup and recovery", "backup restore recover replication two-way"),
@@ -25,7 +25,7 @@ const NODE_FLAGS: &Groups = &[
     ("Memory and threads", "cores rpc-threads read-threads background-jobs max-open-tables raft-loops"),
     ("Disk and regions", "disk-reserve-mib blob-value-min-kib region-max-mib max-writes-per-key hibernate-after"),
     ("Disk and regions", "check-interval check-rate-mib check-auto-replace"),
-    ("Placement", "placement no-placement label"),
+    ("Placement service", "placement no-placement label"),
     ("Clients", "no-old-clients"),
     ("Settings of a new cluster", "replicas location-labels store-down-after min-free-percent region-min-mib"),
     ("Settings of a new cluster", "hot-flow-kib gc-life move-pause"),

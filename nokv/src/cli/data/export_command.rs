@@ -1,18 +1,22 @@
 //! `nokv export` and `nokv count`: all keys with a prefix, as of one timestamp.
-//! The trailer of an export is written last, so `nokv load` refuses one that has failed.
+//! `nokv load` rejects the output of an export that has failed.
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use indicatif::{HumanBytes, ProgressBar};
 use nokv_client::{Client, Timestamp};
 use nokv_gateway::KeySet;
+use nokv_gateway::records::{ExportWriter, Format};
 use nokv_server::doctor::words::counted;
-use nokv_spaces::{ExportEncoder, Value};
+use nokv_spaces::Value;
 use nokv_topology::KeyText;
 use serde_json::json;
 
 use super::export_file::ExportFile;
 use super::key_set_args::KeySetArgs;
+use crate::cli::backup::calls::progress_bar;
 use crate::cli::cluster::placement_calls::said;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
@@ -20,6 +24,8 @@ use crate::cli::moment::Moment;
 use crate::cli::signals::interruption;
 
 const CHUNK_BYTES: usize = 256 << 10;
+/// The rows of a sheet in Excel and LibreOffice, without the header.
+const SPREADSHEET_ROWS: u64 = (1 << 20) - 1;
 /// Names of files that promise another format.
 const TEXT_EXTENSIONS: [&str; 5] = ["csv", "tsv", "json", "jsonl", "ndjson"];
 
@@ -28,8 +34,24 @@ pub(crate) struct ExportArgs {
     /// Output file, which must not exist; - for standard output
     #[arg(default_value = "-")]
     file: PathBuf,
+    /// Format of the file
+    #[arg(long, value_enum, default_value_t)]
+    format: ExportFormat,
     #[command(flatten)]
     pub(crate) selection: SelectionArgs,
+}
+
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum ExportFormat {
+    /// Binary, with a checksum
+    #[default]
+    #[value(alias = "binary")]
+    Export,
+    /// CSV, with cells that are escaped so that a spreadsheet keeps them as text
+    Csv,
+    /// JSON Lines: one object for each key
+    #[value(alias = "ndjson")]
+    Jsonl,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -59,22 +81,28 @@ pub(crate) fn count(SelectionArgs { prefix, keys, at, connect }: &SelectionArgs)
     })
 }
 
-pub(crate) fn export(ExportArgs { file: path, selection }: &ExportArgs) -> Result<Answer, Failure> {
+pub(crate) fn export(ExportArgs { file: path, format, selection }: &ExportArgs) -> Result<Answer, Failure> {
     let SelectionArgs { prefix, keys, at, connect } = selection;
     let prefix = keys.prefix(prefix.as_ref())?;
-    if path.extension().is_some_and(|found| TEXT_EXTENSIONS.iter().any(|text| found.eq_ignore_ascii_case(text))) {
-        let advice = "use a name such as data.nokv; `nokv scan --json` and a gateway's GET /export write JSON";
-        return Err(Failure::usage("an export is binary, not CSV or JSON").with_advice(advice));
-    }
+    let has_text_name =
+        path.extension().is_some_and(|it| TEXT_EXTENSIONS.iter().any(|text| it.eq_ignore_ascii_case(text)));
+    let (format, file) = match format {
+        ExportFormat::Export if has_text_name => {
+            let advice = "add --format csv or --format jsonl, or use a name such as data.nokv";
+            return Err(Failure::usage("an export is binary by default, not CSV or JSON").with_advice(advice));
+        }
+        ExportFormat::Export => (Format::Export, ExportFile::create(path)?),
+        ExportFormat::Csv => (Format::Csv, ExportFile::create_for_text(path)?),
+        ExportFormat::Jsonl => (Format::Json, ExportFile::create_for_text(path)?),
+    };
     let omitted = (keys.is_plain() && prefix.is_empty())
         .then(|| "spaces, buckets, Redis databases and raw keys are not included".to_owned());
-    let file = ExportFile::create(path)?;
     let is_new_file = file.is_new_file();
     connect.with_client(Timestamps::Needed, async |client: Client| {
         let writing = async {
             let exporter = client.for_export(client.timestamp().await?);
             let (keys, at) = keys.open_at(&exporter, at.as_ref(), connect).await?;
-            Ok::<_, Failure>((write(&keys, prefix, at, &file).await?, at))
+            Ok::<_, Failure>((write(&keys, prefix, at, format, &file).await?, at))
         };
         // Only a partial file has to be removed.
         let (pairs, at) = match is_new_file.then(interruption).transpose()? {
@@ -88,21 +116,45 @@ pub(crate) fn export(ExportArgs { file: path, selection }: &ExportArgs) -> Resul
         let text = format!("{} exported", counted(pairs, "pair"));
         let fields = json!({ "pairs": pairs, "timestamp": at.0 });
         let answer = if is_new_file { said(connect.output.json, text, &fields) } else { Answer::ok("") };
-        Ok(answer.with_notes(omitted))
+        let too_long = (format == Format::Csv && pairs > SPREADSHEET_ROWS)
+            .then_some("the file has more rows than a spreadsheet holds; saving it from one would lose keys");
+        Ok(answer.with_notes(omitted).with_notes(too_long))
     })
 }
 
 /// Returns the number of pairs.
-async fn write(keys: &KeySet, prefix: &[u8], at: Timestamp, file: &ExportFile<'_>) -> Result<u64, Failure> {
-    let (is_plain, mut chunk) = (keys.layout().is_none(), Vec::new());
-    let mut encoder =
-        if is_plain { ExportEncoder::begin(&mut chunk) } else { ExportEncoder::begin_entries(&mut chunk) };
+async fn write(
+    keys: &KeySet,
+    prefix: &[u8],
+    at: Timestamp,
+    format: Format,
+    file: &ExportFile<'_>,
+) -> Result<u64, Failure> {
+    // The total is unknown: counting the keys first would read the whole range twice.
+    let template = "{spinner} exporting: {human_pos} keys{msg} in {elapsed}";
+    let progress = if file.file.is_terminal() { ProgressBar::hidden() } else { progress_bar(template) };
+    let (mut chunk, mut bytes_written) = (Vec::new(), 0);
+    let mut writer = ExportWriter::begin(format, keys.layout().is_some(), &mut chunk);
     let add = async |key: bytes::Bytes, value: Value| {
-        let added = encoder.add(&key, &if is_plain { value.payload } else { value.encode() }, &mut chunk);
+        let added = writer.add(&key, &value, &mut chunk);
         added.map_err(|error| Failure::error(format!("cannot export {}: {error}", KeyText::from_bytes(key))))?;
-        if chunk.len() < CHUNK_BYTES { Ok(()) } else { file.write(std::mem::take(&mut chunk)).await }
+        progress.inc(1);
+        if chunk.len() < CHUNK_BYTES {
+            return Ok(());
+        }
+        bytes_written += chunk.len() as u64;
+        progress.set_message(format!(", {}", HumanBytes(bytes_written)));
+        file.write(std::mem::take(&mut chunk)).await
     };
-    keys.for_each(prefix, at, false, add).await?;
-    let pairs = encoder.finish(&mut chunk);
+    if let Err(failure) = keys.for_each(prefix, at, false, add).await {
+        // A reader of the pipe has received a part of the export, and must not take that part for the whole.
+        if bytes_written > 0 {
+            chunk.clear();
+            writer.abort(&mut chunk);
+            let _ = file.write(chunk).await;
+        }
+        return Err(failure);
+    }
+    let pairs = writer.finish(&mut chunk);
     file.write(chunk).await.map(|()| pairs)
 }

@@ -20,8 +20,17 @@ pub(super) struct ExportFile<'p> {
 }
 
 impl<'p> ExportFile<'p> {
-    /// Standard output for `-`.
+    /// The file for a binary export, which must not be a terminal. Standard output for `-`.
     pub(super) fn create(path: &'p Path) -> Result<Self, Failure> {
+        let created = Self::create_for_text(path)?;
+        if created.file.is_terminal() {
+            return Err(Failure::usage("an export is binary by default: name a file, or redirect the output"));
+        }
+        Ok(created)
+    }
+
+    /// The file for CSV or JSON Lines.
+    pub(super) fn create_for_text(path: &'p Path) -> Result<Self, Failure> {
         let opened = match path.metadata() {
             _ if matches!(path.to_str(), Some("-" | "/dev/stdout")) => {
                 io::stdout().as_fd().try_clone_to_owned().map(|fd| (fd.into(), None))
@@ -39,9 +48,6 @@ impl<'p> ExportFile<'p> {
             }
         };
         let (file, partial): (File, _) = opened.map_err(|error| failed(path, &error))?;
-        if file.is_terminal() {
-            return Err(Failure::usage("an export is binary: name a file, or redirect the output"));
-        }
         Ok(Self { path, file: Arc::new(file), partial })
     }
 

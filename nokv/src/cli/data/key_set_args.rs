@@ -1,4 +1,4 @@
-//! `--space` and `--bucket` of the commands that read, export, count or delete, and the timestamp that they read at.
+//! `--space` and `--bucket` of the data commands, and the timestamp that they read at.
 //! Without either, a command is about plain keys.
 
 use clap::Args;
@@ -17,8 +17,8 @@ use crate::cli::names::parse_bucket;
 pub(super) struct KeySetArgs {
     #[command(flatten)]
     pub(super) in_space: InSpace,
-    /// Use the entries of a gateway's bucket instead of plain keys
-    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, conflicts_with = "space")]
+    /// Use the entries of this bucket instead of plain keys; writes maintain its indexes
+    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, group = "key_set")]
     pub(super) bucket: Option<Target>,
 }
 
@@ -36,11 +36,21 @@ impl KeySetArgs {
         }
     }
 
+    /// The error for a space or a bucket that does not exist.
+    pub(super) fn not_found(&self) -> Failure {
+        let Some(Target { account, name }) = &self.bucket else {
+            return not_found(self.in_space.space.as_deref().unwrap_or_default());
+        };
+        Failure::not_found(self.name()).with_advice(format!(
+            "create it with `nokv bucket create {account}/{name}`; `nokv bucket list` shows the buckets that exist"
+        ))
+    }
+
     pub(super) async fn open(&self, client: &Client) -> Result<KeySet, Failure> {
         match (&self.in_space.space, &self.bucket) {
-            (Some(space), _) => KeySet::space(client, space).await?.ok_or_else(|| not_found(space)),
+            (Some(space), _) => KeySet::space(client, space).await?.ok_or_else(|| self.not_found()),
             (None, Some(Target { account, name: bucket })) => {
-                KeySet::bucket(client, account, bucket).await?.ok_or_else(|| Failure::not_found(self.name()))
+                KeySet::bucket(client, account, bucket).await?.ok_or_else(|| self.not_found())
             }
             (None, None) => Ok(KeySet::plain(client)),
         }

@@ -9,12 +9,12 @@ use clap::Args;
 use nokv_client::Client;
 use nokv_gateway::{BulkLoad, LoadError};
 use nokv_proto::errors::{ErrorCode, tag};
-use nokv_server::names::Target;
 
+use super::key_set_args::KeySetArgs;
 use super::record_file::{FileArgs, Records, invalid_input, open};
+use crate::cli::backup::calls::progress_bar;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Exit, Failure};
-use crate::cli::names::parse_bucket;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadArgs {
@@ -22,36 +22,32 @@ pub(crate) struct LoadArgs {
     file: PathBuf,
     #[command(flatten)]
     options: FileArgs,
-    /// Load into a gateway's bucket instead of plain keys, and maintain its indexes
-    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, group = "into")]
-    bucket: Option<Target>,
-    /// Load into this space instead of plain keys
-    #[arg(long, value_name = "NAME", group = "into")]
-    space: Option<String>,
+    #[command(flatten)]
+    keys: KeySetArgs,
     /// Time to live of the records that have none of their own
-    #[arg(long, value_name = "SECONDS", requires = "into")]
+    #[arg(long, value_name = "SECONDS", requires = "key_set")]
     ttl: Option<String>,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
 }
 
 pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
-    let mut options = args.options.parse(args.bucket.is_some() || args.space.is_some())?;
+    let mut options = args.options.parse(!args.keys.is_plain())?;
     if let Some(ttl) = &args.ttl {
         options.set("ttl", ttl.as_bytes()).map_err(Failure::usage)?;
     }
     let mut file = open_rewindable(&args.file)?;
     let start = file.stream_position().map_err(invalid_input)?;
-    let mut checked = Records::counting_repeats(&file, options.clone());
+    let progress = progress_bar("{msg} {wide_bar} {bytes} of {total_bytes}, {eta} left").with_message("checking");
+    progress.set_length(file.metadata().map_err(invalid_input)?.len().saturating_sub(start));
+    let mut checked = Records::counting_repeats(progress.wrap_read(&file), options.clone());
     checked.try_for_each(|record| record.map(drop)).map_err(invalid_input)?;
     (&file).seek(io::SeekFrom::Start(start)).map_err(invalid_input)?;
+    progress.reset();
+    progress.set_message("loading");
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
-        let bucket = args.bucket.as_ref().map(|it| (it.account.as_str(), it.name.as_str()));
-        let mut load = match &args.space {
-            Some(space) => BulkLoad::begin_in_space(client.clone(), space).await?,
-            None => BulkLoad::begin(client.clone(), bucket).await?,
-        };
-        let (mut records, mut read) = (Records::new(&file, options), Ok(()));
+        let mut load = begin(client.clone(), &args.keys).await?;
+        let (mut records, mut read) = (Records::new(progress.wrap_read(&file), options), Ok(()));
         while let Some(record) = records.next().and_then(|record| record.map_err(|error| read = Err(error)).ok()) {
             if !load.add_entry(record).await {
                 break;
@@ -64,6 +60,15 @@ pub(crate) fn run(args: &LoadArgs) -> Result<Answer, Failure> {
         read.map_err(|error| incomplete(format!("the file changed or became unreadable: {error}"), pairs))?;
         Ok(checked.report(pairs - expired, expired, args.connect.output.json))
     })
+}
+
+async fn begin(client: Client, keys: &KeySetArgs) -> Result<BulkLoad, Failure> {
+    let bucket = keys.bucket.as_ref().map(|it| (it.account.as_str(), it.name.as_str()));
+    let begun = match &keys.in_space.space {
+        Some(space) => BulkLoad::begin_in_space(client, space).await,
+        None => BulkLoad::begin(client, bucket).await,
+    };
+    begun.map_err(|error| if error.code == Some(ErrorCode::NotFound) { keys.not_found() } else { error.into() })
 }
 
 /// Opens a file; copies a pipe to a temporary one.

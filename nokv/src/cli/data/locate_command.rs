@@ -3,15 +3,13 @@
 
 use clap::Args;
 use nokv_client::{Client, KeyLocation, Replica};
-use nokv_server::names::Target;
 use nokv_topology::KeyText;
 use serde_json::{Value, json};
 
-use super::space_command::InSpace;
+use super::key_set_args::KeySetArgs;
 use super::write_command::definite;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
-use crate::cli::names::parse_bucket;
 use crate::cli::table::Table;
 
 #[derive(Clone, Debug, Args)]
@@ -20,23 +18,18 @@ pub(crate) struct LocateArgs {
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<KeyText>,
     #[command(flatten)]
-    in_space: InSpace,
-    /// Use the entries of a gateway's bucket instead of plain keys
-    #[arg(long, value_name = "ACCOUNT/BUCKET", value_parser = parse_bucket, conflicts_with = "space")]
-    bucket: Option<Target>,
+    key_set: KeySetArgs,
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
 }
 
 pub(crate) fn run(args: &LocateArgs) -> Result<Answer, Failure> {
     let keys: Vec<Vec<u8>> = args.keys.iter().map(definite).collect::<Result<_, _>>()?;
-    let timestamps = if args.bucket.is_some() { Timestamps::Needed } else { Timestamps::NotNeeded };
-    args.connect.with_client(args.in_space.timestamps(timestamps), async |client: Client| {
-        let layout = match &args.bucket {
-            Some(Target { account, name: bucket }) => {
-                Some(nokv_gateway::bucket_layout(&client, account, bucket).await?)
-            }
-            None => args.in_space.open(&client).await?.map(|space| space.layout().clone()),
+    let timestamps = if args.key_set.is_plain() { Timestamps::NotNeeded } else { Timestamps::Needed };
+    args.connect.with_client(timestamps, async |client: Client| {
+        let layout = match args.key_set.in_space.open(&client).await? {
+            Some(space) => Some(space.layout().clone()),
+            None => args.key_set.open(&client).await?.layout().cloned(),
         };
         let mut rows = Vec::new();
         for (text, key) in args.keys.iter().zip(keys) {

@@ -5,14 +5,17 @@
 //! | --- | --- |
 //! | `read_command.rs`, `write_command.rs`, `delete_command.rs` | `get`, `scan`; `put`; `delete` |
 //! | `export_command.rs`, `export_file.rs` | `export`, `count`; the file of an export |
-//! | `key_set_args.rs` | the flags `--space` and `--bucket` of those commands |
-//! | `txn_command.rs`, `txn_script.rs` | `txn` and its script language |
+//! | `key_set_args.rs` | the flags `--space` and `--bucket` of the data commands |
+//! | `txn_command.rs`, `txn_script.rs`, `bucket_txn.rs` | `txn`; its script language; `txn --bucket` |
+//! | `bucket_command.rs` | `bucket` |
 //! | `snapshot_command.rs`, `gc_command.rs` | `snapshot`, `gc` |
 //! | `db_command.rs`, `salvage_command.rs` | `db`, `db salvage` |
 //! | `load_command.rs`, `record_file.rs` | `load`; the files that it and `db import` read |
 //! | `space_command.rs`, `locate_command.rs` | `space` and the flag `--space`; `locate` |
 //! | `changes_command.rs`, `feed_output.rs` | `changes`; how far its output has been read |
 
+pub(super) mod bucket_command;
+mod bucket_txn;
 pub(super) mod changes_command;
 pub(super) mod db_command;
 pub(super) mod delete_command;

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use nokv_client::{Client, Pair, ScanRange};
+use nokv_gateway::ScanMode;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
@@ -39,15 +40,20 @@ pub(crate) struct ScanArgs {
     #[arg(default_value = "-")]
     start: KeyText,
     /// End of the range (exclusive); - for no upper bound
-    #[arg(default_value = "-")]
-    end: KeyText,
-    /// Return only keys with this prefix
-    #[arg(long, value_name = "PREFIX", conflicts_with = "end")]
+    end: Option<KeyText>,
+    /// Return only keys with this prefix; with END, it requires --reverse
+    #[arg(long, value_name = "PREFIX")]
     prefix: Option<KeyText>,
     /// Maximum number of rows (1 to 100000)
     #[arg(long, default_value_t = 100, value_name = "ROWS",
           value_parser = clap::value_parser!(u32).range(1..=i64::from(SCAN_LIMIT_MAX)))]
-    limit: u32,
+    pub(crate) limit: u32,
+    /// Print only the keys
+    #[arg(long)]
+    keys_only: bool,
+    /// List the range in descending order, from END down to START
+    #[arg(long, conflicts_with = "raw")]
+    pub(crate) reverse: bool,
     #[command(flatten)]
     how: ReadArgs,
     #[command(flatten)]
@@ -111,33 +117,49 @@ pub(crate) fn value_answer(key: &KeyText, found: Option<Bytes>, as_bytes: bool, 
 }
 
 pub(crate) fn scan(args: &ScanArgs) -> Result<Answer, Failure> {
-    let mut range = ScanRange::new(args.start.as_bytes(), args.end.as_bytes());
-    if let Some(prefix) = &args.prefix {
-        // A first key may stand beside it, to go on from there.
-        let within = ScanRange::prefix(prefix.as_bytes());
-        range = ScanRange { start: range.start.max(within.start), end: within.end };
-    }
     // One more than asked for shows whether there are more.
-    let limit = args.limit as usize;
+    let (range, limit) = (args.range()?, args.limit as usize + 1);
     args.connect.with_client(args.how.timestamps(true), async |client: Client| {
-        let mut pairs = if args.how.raw {
-            client.raw_scan(range, limit + 1).await?
+        let pairs = if args.how.raw {
+            client.raw_scan(range, limit).await?
         } else {
             let (keys, at) = args.how.keys.open_at(&client, args.how.at.as_ref(), &args.connect).await?;
-            keys.scan(range, limit + 1, at).await?
+            keys.scan(range, limit, ScanMode::new(args.reverse, args.keys_only), at).await?
         };
-        let next = pairs.get(limit).map(|(key, _)| KeyText::from_bytes(key.as_ref()));
-        pairs.truncate(limit);
-        if args.connect.output.json {
-            let rows: Vec<_> = pairs.iter().map(row_json).collect();
-            return Ok(Answer::json(&json!({ "pairs": rows, "next": next })));
-        }
-        let answer = Answer::ok(pairs.iter().map(row_text).collect::<String>());
-        Ok(match next {
-            Some(next) => answer.with_note(format!("more rows are available; continue from {next}, or raise --limit")),
-            None => answer,
-        })
+        Ok(args.answer(pairs))
     })
+}
+
+impl ScanArgs {
+    /// A prefix may be combined with the bound from which the scan continues.
+    pub(crate) fn range(&self) -> Result<ScanRange, Failure> {
+        let range = ScanRange::new(self.start.as_bytes(), self.end.as_ref().map(KeyText::as_bytes).unwrap_or_default());
+        let Some(prefix) = &self.prefix else { return Ok(range) };
+        if self.end.is_some() && !self.reverse {
+            return Err(Failure::usage("--prefix cannot be used with END, except to continue a scan with --reverse"));
+        }
+        let within = ScanRange::prefix(prefix.as_bytes());
+        let end = [range.end, within.end].into_iter().filter(|end| !end.is_empty()).min().unwrap_or_default();
+        Ok(ScanRange { start: range.start.max(within.start), end })
+    }
+
+    /// The output for `pairs`, which has one pair more than the limit if the scan is incomplete.
+    pub(crate) fn answer(&self, mut pairs: Vec<Pair>) -> Answer {
+        let limit = self.limit as usize;
+        // END is exclusive, so a reverse scan continues with the last key that it has printed.
+        let next = pairs.get(limit).and(pairs.get(limit - usize::from(self.reverse)));
+        let next = next.map(|(key, _)| KeyText::from_bytes(key.as_ref()));
+        pairs.truncate(limit);
+        let key = |(key, _): &Pair| KeyText::from_bytes(key.as_ref());
+        if self.connect.output.json {
+            let row = |pair| if self.keys_only { with_base64(json!({ "key": key(pair) })) } else { row_json(pair) };
+            return Answer::json(&json!({ "pairs": Vec::from_iter(pairs.iter().map(row)), "next": next }));
+        }
+        let row = |pair| if self.keys_only { format!("{}\n", key(pair)) } else { row_text(pair) };
+        let how = if self.reverse { "with END" } else { "from" };
+        let note = next.map(|next| format!("more rows are available; continue {how} {next}, or raise --limit"));
+        Answer::ok(pairs.iter().map(row).collect::<String>()).with_notes(note)
+    }
 }
 
 /// A value as text where it need not fit one line: with line breaks, tabs, and blanks at its ends. `None` if it has

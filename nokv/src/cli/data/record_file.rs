@@ -68,7 +68,7 @@ enum FormatArg {
     /// CSV with any delimiter
     #[value(alias = "tsv")]
     Csv,
-    /// The output of `nokv export` or `nokv db export`
+    /// The binary format of `nokv export` and `nokv db export`
     Export,
 }
 
@@ -79,7 +79,7 @@ impl FileArgs {
             FormatArg::Csv => Format::Csv,
             FormatArg::Export => Format::Export,
         });
-        let mut options = Options::new(format, is_for_bucket);
+        let mut options = Options::new(format, is_for_bucket).for_command_line();
         let given = [
             ("key", &self.key),
             ("value", &self.value),

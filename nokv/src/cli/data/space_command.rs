@@ -59,7 +59,7 @@ pub(crate) struct ShardingArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InSpace {
     /// Use the entries of this space instead of plain keys
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", group = "key_set")]
     pub(super) space: Option<String>,
 }
 
@@ -82,11 +82,6 @@ impl InSpace {
     pub(super) async fn open(&self, client: &Client) -> Result<Option<Space>, Failure> {
         let Some(name) = &self.space else { return Ok(None) };
         client.existing_space(name).await?.map(Some).ok_or_else(|| not_found(name))
-    }
-
-    /// What a command needs that would need `otherwise` for plain keys: entries of a space may expire.
-    pub(super) fn timestamps(&self, otherwise: Timestamps) -> Timestamps {
-        if self.space.is_some() { Timestamps::Needed } else { otherwise }
     }
 }
 
@@ -183,6 +178,7 @@ fn shard_by(space: &Space) -> String {
     space.sharding().map_or_else(|| "range".to_owned(), Sharding::to_string)
 }
 
-pub(super) fn not_found(name: &str) -> Failure {
-    Failure::not_found(format_args!("space {name:?}")).with_advice("`nokv space list` shows the spaces that exist")
+pub(crate) fn not_found(name: &str) -> Failure {
+    let advice = "create it with `nokv space create NAME`; `nokv space list` shows the spaces that exist";
+    Failure::not_found(format_args!("space {name:?}")).with_advice(advice)
 }

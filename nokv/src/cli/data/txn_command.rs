@@ -12,9 +12,10 @@ use nokv_spaces::Layout;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
+use super::bucket_txn;
+use super::key_set_args::KeySetArgs;
 use super::read_command::with_base64;
-use super::space_command::InSpace;
-use super::txn_script::{Step, from_arguments, from_lines};
+use super::txn_script::{Expected, Step, from_arguments, from_lines};
 use super::write_command::refuse_reserved;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
@@ -47,23 +48,24 @@ pub(crate) struct TxnArgs {
     #[command(flatten)]
     pub(crate) connect: ConnectArgs,
     /// Isolation level: read-committed, snapshot or serializable. read-uncommitted is an alias of the first, and
-    /// repeatable-read of the second
+    /// repeatable-read of the second. A transaction in a bucket is always serializable
     #[arg(long, value_name = "LEVEL", default_value_t)]
     isolation: Isolation,
     #[command(flatten)]
-    in_space: InSpace,
+    keys: KeySetArgs,
     /// Operations, separated by `--`; if omitted, they are read from standard input, one per line
     #[arg(trailing_var_arg = true, value_name = "OPERATION")]
     script: Vec<String>,
 }
 
 /// The result of a transaction that has committed.
-struct Committed {
-    start_ts: Timestamp,
+pub(crate) struct Committed {
+    /// `None` in a bucket, where a transaction may take several attempts.
+    pub(crate) start_ts: Option<Timestamp>,
     /// The start timestamp where nothing was written.
-    commit_ts: Timestamp,
-    reads: Vec<(KeyText, Option<ValueText>)>,
-    writes: usize,
+    pub(crate) commit_ts: Timestamp,
+    pub(crate) reads: Vec<(KeyText, Option<ValueText>)>,
+    pub(crate) writes: usize,
 }
 
 pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
@@ -71,7 +73,7 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
     let steps = script.map_err(|error| Failure::usage(error.to_string()))?;
     for step in &steps {
         if let Step::Put(key, _) | Step::Delete(key) = step
-            && args.in_space.space.is_none()
+            && args.keys.is_plain()
         {
             refuse_reserved(key)?;
         }
@@ -82,8 +84,12 @@ pub(crate) fn run(args: &TxnArgs) -> Result<Answer, Failure> {
     let has_condition = steps.iter().any(|step| matches!(step, Step::Require(..)));
     let isolation = if has_condition { Isolation::Serializable } else { args.isolation };
     args.connect.with_client(Timestamps::Needed, async |client: Client| {
-        let space = args.in_space.open(&client).await?;
-        let committed = execute(&client.with_isolation(isolation), space.as_ref(), steps).await?;
+        let committed = if args.keys.bucket.is_some() {
+            bucket_txn::execute(&args.keys.open(&client).await?, steps).await?
+        } else {
+            let space = args.keys.in_space.open(&client).await?;
+            execute(&client.with_isolation(isolation), space.as_ref(), steps).await?
+        };
         Ok(if args.connect.output.json { committed.json() } else { committed.text() })
     })
 }
@@ -101,10 +107,8 @@ async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Re
             (Step::Delete(key), Some(space)) => transaction.space(space).delete(key)?,
             (Step::Require(key, expected), _) => {
                 let found = read(&mut transaction, space, &key).await?;
-                let Some(violation) = expected.violation(found.as_deref()) else { continue };
-                let text = format!("condition failed: {} {violation}", KeyText::from_bytes(key));
-                let failure = Failure::error(tag(ErrorCode::Refused, text)).with_advice("nothing was written");
-                return Err(Failure { reason: Some("condition_failed"), ..failure });
+                check_condition(&key, &expected, found.as_deref())?;
+                continue;
             }
             (Step::Get(key), _) => {
                 let value = read(&mut transaction, space, &key).await?;
@@ -115,10 +119,22 @@ async fn execute(client: &Client, space: Option<&Space>, steps: Vec<Step>) -> Re
         writes += 1;
     }
     let commit_ts = transaction.commit().await.map_err(|error| with_typed_key(error, space.map(Space::layout)))?;
-    Ok(Committed { start_ts, commit_ts, reads, writes })
+    Ok(Committed { start_ts: Some(start_ts), commit_ts, reads, writes })
 }
 
-async fn read(transaction: &mut Transaction, space: Option<&Space>, key: &[u8]) -> Result<Option<Bytes>, Error> {
+/// Fails unless the value `found` of `key` meets a condition.
+pub(super) fn check_condition(key: &[u8], expected: &Expected, found: Option<&[u8]>) -> Result<(), Failure> {
+    let Some(violation) = expected.violation(found) else { return Ok(()) };
+    let text = format!("condition failed: {} {violation}", KeyText::from_bytes(key));
+    let failure = Failure::error(tag(ErrorCode::Refused, text)).with_advice("nothing was written");
+    Err(Failure { reason: Some("condition_failed"), ..failure })
+}
+
+pub(crate) async fn read(
+    transaction: &mut Transaction,
+    space: Option<&Space>,
+    key: &[u8],
+) -> Result<Option<Bytes>, Error> {
     match space {
         Some(space) => transaction.space(space).get(key).await,
         None => transaction.get(key).await,
@@ -126,7 +142,7 @@ async fn read(transaction: &mut Transaction, space: Option<&Space>, key: &[u8]) 
 }
 
 /// An abort names the stored key, which in a space has a prefix.
-fn with_typed_key(mut error: Error, layout: Option<&Layout>) -> Error {
+pub(crate) fn with_typed_key(mut error: Error, layout: Option<&Layout>) -> Error {
     if let Error::Aborted { reason: AbortReason::Conflict { key, .. } | AbortReason::Locked { key, .. }, .. } =
         &mut error
         && let Some(typed) = layout.and_then(|layout| layout.strip(key))
@@ -137,14 +153,14 @@ fn with_typed_key(mut error: Error, layout: Option<&Layout>) -> Error {
 }
 
 impl Committed {
-    fn json(&self) -> Answer {
+    pub(crate) fn json(&self) -> Answer {
         let reads: Vec<_> =
             self.reads.iter().map(|(key, value)| with_base64(json!({ "key": key, "value": value }))).collect();
-        let (start_ts, commit_ts) = (self.start_ts.0, self.commit_ts.0);
+        let (start_ts, commit_ts) = (self.start_ts.map(|ts| ts.0), self.commit_ts.0);
         Answer::json(&json!({ "start_ts": start_ts, "commit_ts": commit_ts, "writes": self.writes, "reads": reads }))
     }
 
-    fn text(&self) -> Answer {
+    pub(crate) fn text(&self) -> Answer {
         let mut text = String::new();
         let mut missing = Vec::new();
         for (key, value) in &self.reads {
@@ -153,9 +169,10 @@ impl Committed {
                 None => missing.push(format!("{key}: no such key")),
             }
         }
-        let (start_ts, commit_ts, writes) = (self.start_ts, self.commit_ts, self.writes);
+        let (commit_ts, writes) = (self.commit_ts, self.writes);
+        let start = self.start_ts.map(|ts| format!(" start_ts {ts}")).unwrap_or_default();
         let date = date_of(commit_ts.0);
-        text.push_str(&format!("committed start_ts {start_ts} commit_ts {commit_ts} writes {writes} at {date}\n"));
+        text.push_str(&format!("committed{start} commit_ts {commit_ts} writes {writes} at {date}\n"));
         let answer = Answer::ok(text);
         if missing.is_empty() { answer } else { answer.with_note(missing.join("; ")) }
     }

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use clap::Args;
 use nokv_client::{Client, Timestamp, is_reserved};
+use nokv_gateway::Script;
 use nokv_topology::{KeyText, ValueText};
 use serde_json::json;
 
-use super::space_command::InSpace;
+use super::key_set_args::KeySetArgs;
 use crate::cli::connect::{ConnectArgs, Timestamps};
 use crate::cli::exit::{Answer, Failure};
 use crate::cli::moment::date_of;
@@ -29,8 +30,9 @@ pub(crate) struct PutArgs {
     /// File whose exact bytes are the value; - for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     value_file: Option<PathBuf>,
-    /// Time to live of an entry in a space
-    #[arg(long, value_name = "SECONDS", requires = "space", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Time to live of an entry in a space or a bucket
+    #[arg(long, value_name = "SECONDS", requires = "key_set", conflicts_with = "raw",
+          value_parser = clap::value_parser!(u64).range(1..))]
     ttl: Option<u64>,
     #[command(flatten)]
     kind: KindArgs,
@@ -41,10 +43,10 @@ pub(crate) struct PutArgs {
 #[derive(Clone, Debug, Args)]
 struct KindArgs {
     /// Write a raw key: non-transactional, unversioned and separate from transactional keys
-    #[arg(long, conflicts_with = "space")]
+    #[arg(long, conflicts_with_all = ["space", "bucket"])]
     raw: bool,
     #[command(flatten)]
-    in_space: InSpace,
+    keys: KeySetArgs,
 }
 
 impl KindArgs {
@@ -55,7 +57,7 @@ impl KindArgs {
     /// The key to write.
     fn key(&self, key: &KeyText) -> Result<Vec<u8>, Failure> {
         let key = definite(key)?;
-        if !self.raw && self.in_space.space.is_none() {
+        if !self.raw && self.keys.is_plain() {
             refuse_reserved(&key)?;
         }
         Ok(key)
@@ -73,7 +75,11 @@ pub(crate) fn put(args: &PutArgs) -> Result<Answer, Failure> {
         let commit_ts = if args.kind.raw {
             client.raw_put(key, value).await?;
             None
-        } else if let Some(space) = args.kind.in_space.open(&client).await? {
+        } else if args.kind.keys.bucket.is_some() {
+            let mut script = Script::default();
+            script.put(key.into(), value.into(), args.ttl.map(Duration::from_secs));
+            Some(args.kind.keys.open(&client).await?.run(script).await?.commit_ts)
+        } else if let Some(space) = args.kind.keys.in_space.open(&client).await? {
             Some(match args.ttl {
                 Some(seconds) => space.put_with_ttl(key, value, Duration::from_secs(seconds)).await?,
                 None => space.put(key, value).await?,
@@ -85,7 +91,7 @@ pub(crate) fn put(args: &PutArgs) -> Result<Answer, Failure> {
     })
 }
 
-pub(super) fn written(json: bool, commit_ts: Option<Timestamp>) -> Answer {
+pub(crate) fn written(json: bool, commit_ts: Option<Timestamp>) -> Answer {
     match (json, commit_ts) {
         (true, commit_ts) => Answer::json(&json!({ "ok": true, "commit_ts": commit_ts.map(|ts| ts.0) })),
         (false, Some(ts)) => Answer::ok(format!("ok commit_ts {ts} {}\n", date_of(ts.0))),
@@ -106,7 +112,7 @@ pub(crate) fn refuse_reserved(key: &[u8]) -> Result<(), Failure> {
     let key = KeyText::from_bytes(key);
     Err(Failure::usage(format!(
         "{key} is reserved: keys from hex:ff4e4b on belong to spaces and gateway databases; change it with \
-         --space, or through the gateway"
+         --space or --bucket, or through the gateway"
     )))
 }
 

@@ -64,8 +64,8 @@ fi
 if [[ $SECURE == 1 && $PLACEMENT == 0 ]]; then
   echo "run_local_cluster: --secure cannot be combined with --config or --static" >&2 && exit 2
 fi
-# With these, commands would try TLS on a cluster that has none.
-[[ $SECURE == 1 ]] || unset NOKV_CERTS_DIR NOKV_TOKEN_FILE
+# These variables hold the credentials of another cluster.
+unset NOKV_CERTS_DIR NOKV_TOKEN_FILE NOKV_USER
 WORKDIR=${WORKDIR:-$ROOT/artifacts/cluster$([[ $NODE_COUNT == 0 ]] || echo "-of-$NODE_COUNT")}
 [[ $SECURE == 0 || $WORKDIR != "$ROOT"/artifacts/cluster* ]] || WORKDIR+=-secure
 mkdir -p "$WORKDIR"

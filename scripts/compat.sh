@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Shows that programs written for TiKV run on NoKV: starts three nodes, and runs against them each program of compat/
 # whose toolchain is here. Each uses a published client as it comes from its registry, and checks every answer.
+# On its own nodes, the script also runs the Python, Go and Java examples of the manual.
 # Runs on ports and in a directory of its own, and stops what it started.
 set -euo pipefail
 
@@ -45,6 +46,7 @@ readonly PROGRAM_SECONDS=240
 readonly NOT_TO_BE_HAD=75
 
 # Each program has its build_…, which sets PROGRAM to the words that run it, and its version_…
+# If the manual has an example in that language, build_… also sets EXAMPLE to a file name and the words that run it.
 
 build_rust() {
   # Its dependencies are not ours, and so do not share our folders.
@@ -59,6 +61,7 @@ version_rust() { sed -n '/^name = "tikv-client"$/{n;s/^version = "\(.*\)"$/\1/p}
 # GOGC makes the compiler collect its garbage less often.
 build_go() {
   PROGRAM=("$WORKDIR/programs/go")
+  EXAMPLE=(example.go go -C "$ROOT/compat/go" run)
   (cd "$ROOT/compat/go" && GOGC=400 go build -o "${PROGRAM[0]}" .)
 }
 
@@ -75,6 +78,7 @@ build_python() {
   local python
   python=$(venv_python "tikv-client==$(version_python)") || return 1
   PROGRAM=("$python" -B "$ROOT/compat/python/compat.py")
+  EXAMPLE=(example.py "$python")
 }
 
 version_python() { sed -n 's/^tikv-client==//p' "$ROOT/compat/python/requirements.txt"; }
@@ -87,6 +91,7 @@ build_java() {
     "-Dmdep.outputFile=$path" || return "$NOT_TO_BE_HAD"
   javac -Xlint:-options -cp "$(<"$path")" -d "$classes" "$ROOT/compat/java/Compat.java" || return 1
   PROGRAM=(java -cp "$(<"$path"):$classes" Compat)
+  EXAMPLE=(Example.java java -cp "$(<"$path")")
 }
 
 version_java() { sed -n '/tikv-client-java/{n;s/.*<version>\(.*\)<.*/\1/p}' "$ROOT/compat/java/pom.xml"; }
@@ -95,7 +100,7 @@ is_chosen() { [[ -z $ONLY || $ONLY == "$1" ]]; }
 
 # program NAME CLIENT TOOL: builds and runs a program, and notes how it went for the table.
 program() {
-  local name=$1 said="$WORKDIR/results/$1" status=0 result=passed reason PROGRAM=()
+  local name=$1 said="$WORKDIR/results/$1" status=0 result=passed reason PROGRAM=() EXAMPLE=()
   local build="build_${name//-/_}"
   is_chosen "$name" || return 0
   : >"$said"
@@ -118,6 +123,22 @@ program() {
   fi
   printf '%s\t%s\t%s\t%s\n' "$2" "$("version_${name//-/_}")" "$(count '^ok ' "$said") of $(count . "$said")" "$result" \
     >>"$WORKDIR/table"
+  [[ $result != passed || ${#EXAMPLE[@]} == 0 ]] || example "$name" "${EXAMPLE[@]}"
+}
+
+# example LANGUAGE FILE COMMAND…: saves the first block in LANGUAGE of the manual's page as FILE, and runs COMMAND on
+# that file. The example must print "red". It uses no TLS and no keys under compat/, so it runs only on this
+# script's own nodes, without --secure.
+example() {
+  local language=$1 file="$WORKDIR/programs/$2" said="$WORKDIR/results/$1.example" result=passed
+  shift 2
+  ((${#NODE_PID[@]} > 0 && SECURE == 0)) || return 0
+  awk -v fence='```'"$language" 'inside && /^```/ { exit } inside; $0 == fence { inside = 1 }' \
+    "$ROOT/docs/tikv-clients.md" | sed "s/127\.0\.0\.1:20160/${ADDRESS%%,*}/" >"$file"
+  if ! timeout "$PROGRAM_SECONDS" "$@" "$file" >"$said" 2>&1 9>&- || ! grep -qx red "$said"; then
+    result="FAILED (more in $said)" FAILED=1
+  fi
+  printf '%s\t-\t-\t%s\n' "example in the manual ($language)" "$result" >>"$WORKDIR/table"
 }
 
 count() { grep -c -- "$1" "$2" 2>/dev/null || true; }

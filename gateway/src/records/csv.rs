@@ -293,6 +293,10 @@ impl Header {
             }
         }
         let (cells, columns) = (row.len(), self.names.len());
+        if self.is_export && cells == 1 {
+            let causes = "the export was interrupted, or a spreadsheet did not split the file at commas";
+            return Err(format!("the row has only 1 of {columns} cells: {causes}").into());
+        }
         if cells < columns {
             return Err(format!("the row has only {cells} of {columns} cells").into());
         }

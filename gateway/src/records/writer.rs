@@ -66,11 +66,17 @@ impl ExportWriter {
         self.keys
     }
 
-    /// Ends a failed export so that a load rejects it. The binary format is rejected for its missing trailer.
-    pub fn abort(self, out: &mut Vec<u8>) {
+    /// Removes the bytes that can be written before the export is complete from `out`, and returns them. The bytes
+    /// end inside a record, so a load rejects an export that has stopped there. The binary format has a trailer instead.
+    pub fn take_unfinished(&self, out: &mut Vec<u8>) -> Vec<u8> {
+        let mut end = out.len();
         if !matches!(self.encoding, Encoding::Binary(_)) {
-            out.extend_from_slice(b"error: the export failed and is incomplete\n");
+            let last_line = out.split_inclusive(|byte| *byte == b'\n').next_back().unwrap_or_default();
+            let first = last_line.utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());
+            end -= last_line.len() - first.map_or(0, char::len_utf8);
         }
+        let rest = out.split_off(end);
+        std::mem::replace(out, rest)
     }
 }
 

@@ -195,6 +195,7 @@ fn a_changed_export_is_rejected_with_the_cause() {
     assert_rejected(file.replace(HEADER, &format!("{HEADER},notes")), "unexpected column \"notes\" in an export");
     assert_rejected(file.replace("value (nokv ✓)", "value"), "unexpected column \"value\" in an export");
     assert_rejected(file.replace(",value (nokv ✓)", ""), "the export has no column");
+    assert_rejected(format!("{HEADER}\n\"k,\"\"a, b\"\"\"\n"), "did not split the file at commas");
     assert_rejected(format!("key,value\na,1\n{file}"), "line 3: the row is the header of a CSV export");
     for (flag, cause) in [("key=id", "--key does not apply"), ("columns=key,value", "without --columns")] {
         assert!(read_with(&[flag], file.as_bytes()).unwrap_err().contains(cause), "{flag}");
@@ -208,13 +209,20 @@ fn a_changed_export_is_rejected_with_the_cause() {
 }
 
 #[test]
-fn a_failed_export_is_rejected() {
-    for format in [Format::Csv, Format::Json, Format::Export] {
-        let mut file = Vec::new();
-        let mut writer = ExportWriter::begin(format, false, &mut file);
-        writer.add(b"a", &Value::bytes("b".into(), None), &mut file).unwrap();
-        writer.abort(&mut file);
-        assert!(read(file).is_err(), "{format:?}");
+fn an_export_that_stops_after_any_write_is_rejected() {
+    for seed in 0..100_u64 {
+        let entries = random_entries(&mut StdRng::seed_from_u64(seed), false);
+        for format in [Format::Csv, Format::Json, Format::Export] {
+            let (mut file, mut pending) = (Vec::new(), Vec::new());
+            let mut writer = ExportWriter::begin(format, false, &mut pending);
+            for (key, value) in &entries {
+                writer.add(key, value, &mut pending).unwrap();
+                file.extend(writer.take_unfinished(&mut pending));
+                assert!(read(&file).is_err(), "seed {seed}, {format:?}: {}", file.escape_ascii());
+            }
+            writer.finish(&mut pending);
+            assert_eq!([file, pending].concat(), export(format, false, &entries), "seed {seed}, {format:?}");
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! `nokv export` and `nokv count`: all keys with a prefix, as of one timestamp.
-//! `nokv load` rejects the output of an export that has failed.
+//! `nokv load` rejects the output of an export that has stopped between two writes.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -142,19 +142,12 @@ async fn write(
         if chunk.len() < CHUNK_BYTES {
             return Ok(());
         }
-        bytes_written += chunk.len() as u64;
+        let unfinished = writer.take_unfinished(&mut chunk);
+        bytes_written += unfinished.len() as u64;
         progress.set_message(format!(", {}", HumanBytes(bytes_written)));
-        file.write(std::mem::take(&mut chunk)).await
+        file.write(unfinished).await
     };
-    if let Err(failure) = keys.for_each(prefix, at, false, add).await {
-        // A reader of the pipe has received a part of the export, and must not take that part for the whole.
-        if bytes_written > 0 {
-            chunk.clear();
-            writer.abort(&mut chunk);
-            let _ = file.write(chunk).await;
-        }
-        return Err(failure);
-    }
+    keys.for_each(prefix, at, false, add).await?;
     let pairs = writer.finish(&mut chunk);
     file.write(chunk).await.map(|()| pairs)
 }

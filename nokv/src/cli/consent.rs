@@ -5,10 +5,13 @@
 
 use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{Pid, tcgetpgrp};
 use serde_json::{Map, Value, json};
 
@@ -120,12 +123,21 @@ impl ConsentArgs {
         }
         let mut reply = String::new();
         write!(io::stderr(), "{}Continue? [y/N] ", preview.text("will"))
-            .and_then(|()| io::stdin().read_line(&mut reply))
+            .and_then(|()| read_reply(&mut reply))
             .map_err(|error| Failure::error(format!("failed to ask for confirmation: {error}")))?;
         match reply.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(None),
             _ => Err(Failure::error("cancelled; nothing was changed")),
         }
+    }
+}
+
+/// Leaves `reply` empty after Ctrl+C in `nokv shell`, which handles that signal. A read alone would be restarted.
+fn read_reply(reply: &mut String) -> io::Result<()> {
+    let stdin = io::stdin();
+    match poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE) {
+        Err(Errno::EINTR) => Ok(()),
+        _ => stdin.read_line(reply).map(drop),
     }
 }
 

@@ -94,6 +94,14 @@ fn a_write_conflict_fails_the_commit() {
 }
 
 #[test]
+fn a_transaction_may_be_written_as_in_sql() {
+    let (_folder, node) = start();
+    let (code, _, error) = run_script(&node, &[], "BEGIN;\nPut a 1;\ncommit;");
+    assert!(code == 0 && error.matches("semicolon is part").count() == 1, "{error}");
+    assert_eq!(node.does(&["scan"]), "a\t1;\n");
+}
+
+#[test]
 fn a_script_may_be_saved_on_windows() {
     let (_folder, node) = start();
     let text = "\u{feff}begin\r\nput größe 1\r\nscan\r\nrollback\r\n";

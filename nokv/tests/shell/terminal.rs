@@ -9,7 +9,8 @@ use std::process::Command;
 use super::start;
 use crate::harness::{BINARY, Node, finish};
 
-/// Runs a command on a pseudo-terminal. For each pair in its first argument, it waits for a text and types keys.
+/// Runs a command on a pseudo-terminal. For each pair in its first argument, it waits for a text and for the
+/// command to block, and types keys.
 const TYPIST: &str = "
 import json, os, pty, signal, sys
 pid, terminal = pty.fork()
@@ -24,6 +25,7 @@ unread = b''
 for text, keys in json.loads(sys.argv[1]):
     while text.encode() not in unread: unread += read() or sys.exit('the shell did not print ' + text)
     unread = unread.split(text.encode(), 1)[1]
+    while open(f'/proc/{pid}/stat').read().split()[2] in 'RD': os.sched_yield()
     os.write(terminal, keys.encode())
 while read(): pass
 sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))";
@@ -74,6 +76,16 @@ fn ctrl_c_discards_the_line_and_ctrl_d_the_transaction() {
     let shown = converse(&node, folder.path(), &[], &dialogue);
     assert!(shown.contains("the open transaction was rolled back"), "{shown}");
     assert_eq!(node.does(&["scan"]), "a\t1\n");
+}
+
+#[test]
+fn ctrl_c_declines_a_question() {
+    let (folder, node) = start();
+    node.does(&["put", "a", "1"]);
+    let dialogue =
+        [("nokv> ", "delete --prefix a\r"), ("[y/N] ", CTRL_C), ("cancelled", ""), ("nokv> ", "put b 2\rexit\r")];
+    converse(&node, folder.path(), &[], &dialogue);
+    assert_eq!(node.does(&["scan"]), "a\t1\nb\t2\n");
 }
 
 #[test]

@@ -76,14 +76,20 @@ impl Grammar {
     }
 
     pub(super) fn parse(&mut self, line: &str) -> Result<Statement, Failure> {
-        let words = split_words(line).map_err(Failure::usage)?;
-        let Some(name) = words.first() else { return Ok(Statement::Empty) };
+        let mut words = split_words(line).map_err(Failure::usage)?;
+        let Some(first) = words.first_mut() else { return Ok(Statement::Empty) };
+        // If `BEGIN;` failed at a prompt, the lines that were typed ahead would commit one by one.
+        *first = first.trim_end_matches(';').to_ascii_lowercase();
+        let name = &first.clone();
         if self.root.find_subcommand(name).is_none() {
             let names = Vec::from_iter(self.root.get_subcommands().map(Command::get_name)).join(", ");
             return Err(Failure::usage(format!("unknown statement {name:?}")).with_advice(format!("use {names}")));
         }
         if words.iter().any(|word| word.starts_with('\'')) {
             note("single quotes are part of a key or value; use double quotes around text that contains spaces");
+        }
+        if words.last().is_some_and(|word| word.ends_with(';')) && line.trim_end().ends_with(';') {
+            note("the final semicolon is part of the argument; statements need no semicolon");
         }
         let invalid = |error: clap::Error| invalid(&error).with_advice(format!("see `help {name}`"));
         let matches = match self.root.try_get_matches_from_mut(&words) {

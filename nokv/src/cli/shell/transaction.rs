@@ -116,10 +116,17 @@ impl OpenTransaction {
     async fn scan(&mut self, args: &ScanArgs, space: Option<&Space>) -> Result<Vec<Pair>, Failure> {
         let (range, limit) = (args.range()?, args.limit as usize + 1);
         let Some(space) = space else {
-            return Ok(match args.reverse {
-                false => self.transaction.scan(range, limit).await?,
-                true => self.transaction.scan_reverse(range, limit).await?,
-            });
+            let (mut parts, mut pairs) = (range.without_reserved(), Vec::new());
+            if args.reverse {
+                parts.reverse();
+            }
+            for part in parts {
+                pairs.extend(match args.reverse {
+                    false => self.transaction.scan(part, limit - pairs.len()).await?,
+                    true => self.transaction.scan_reverse(part, limit - pairs.len()).await?,
+                });
+            }
+            return Ok(pairs);
         };
         let ScanRange { start, end } = range;
         let bounds = (Bound::Included(start), if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) });

@@ -78,7 +78,7 @@ fn a_scan_lists_keys_only_and_continues_in_reverse() {
         assert_eq!(run("scan --keys-only"), "a\nb1\nb2\nb3\nc\nhex:ffff\n");
         assert_eq!(run("scan --keys-only --reverse"), "hex:ffff\nc\nb3\nb2\nb1\na\n");
         let first = run("scan --prefix b --reverse --limit 2");
-        assert!(first.starts_with("b3\t3\nb2\t2\nnote:") && first.contains("with END b2"), "{first}");
+        assert!(first.starts_with("b3\t3\nb2\t2\nnote:") && first.contains("the arguments - b2"), "{first}");
         assert_eq!(run("scan - b2 --prefix b --reverse"), "b1\t1\n");
         let page = run("scan b1 c --reverse --keys-only --limit 1 --json");
         assert_eq!(page, "{\"next\":\"b3\",\"pairs\":[{\"key\":\"b3\"}]}\n");

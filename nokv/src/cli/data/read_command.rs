@@ -156,7 +156,11 @@ impl ScanArgs {
             return Answer::json(&json!({ "pairs": Vec::from_iter(pairs.iter().map(row)), "next": next }));
         }
         let row = |pair| if self.keys_only { format!("{}\n", key(pair)) } else { row_text(pair) };
-        let how = if self.reverse { "with END" } else { "from" };
+        let how = match (self.reverse, self.start.as_bytes().is_empty()) {
+            (false, _) => "from".to_owned(),
+            (true, true) => "with the arguments -".to_owned(),
+            (true, false) => format!("with the arguments {}", self.start),
+        };
         let note = next.map(|next| format!("more rows are available; continue {how} {next}, or raise --limit"));
         Answer::ok(pairs.iter().map(row).collect::<String>()).with_notes(note)
     }

@@ -74,6 +74,8 @@ def check_zones() -> None:
     expect(field(gateway, "topologySpreadConstraints"), [lenient])
     labels = ["--label=zone=$(POD_ZONE)", "--location-labels=zone", "name: POD_ZONE", f"metadata.labels['{ZONE}']"]
     expect([text for text in labels if text in nodes], labels)
+    nodes = render("nodes", {"zones": {"enabled": True}, "extraArgs": ["--location-labels=zone,host"]})
+    expect(nodes.count("--location-labels"), 1)
 
     nodes = render("nodes", {"zones": {"enabled": True, "topologyKey": "rack", "fromPodLabel": False}})
     expect(field(nodes, "topologySpreadConstraints"), [strict | {"topologyKey": "rack"}])

@@ -66,7 +66,9 @@ spec:
             - --memory-limit=auto
             {{- if include "nokv.zoneLabel" . }}
             - --label=zone=$(POD_ZONE)
+            {{- if not (contains "--location-labels" (toString .Values.extraArgs)) }}
             - --location-labels=zone
+            {{- end }}
             {{- end }}
             {{- if .Values.tls.secretName }}
             {{- include "nokv.tlsFlags" . | nindent 12 }}

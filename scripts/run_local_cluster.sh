@@ -130,7 +130,7 @@ stop_everything() {
   trap '' INT TERM HUP
   # The gateway needs the nodes to finish its requests.
   stop_gateway
-  ((${#NODE_PID[@]} == 0)) || nodes_say "stopping ${#NODE_PID[@]} nodes"
+  ((${#NODE_PID[@]} == 0)) || nodes_say "stopping the cluster"
   nodes_stop_all || true
   ((${#FOLLOWERS[@]} == 0)) || kill "${FOLLOWERS[@]}" 2>/dev/null || true
 }
@@ -157,7 +157,7 @@ explain() {
   nokv=$(quoted "$NOKV") find=$(quoted "${FIND[@]}")
   [[ $SECURE == 0 ]] || scheme=https certificates=" --certs-dir $(quoted "$NOKV_CERTS_DIR")"
   [[ -z $CONFIG ]] || stores=("${NODES[@]:1}")
-  [[ $SECURE == 0 ]] || echo "Certificates for all commands: export NOKV_CERTS_DIR=$(quoted "$NOKV_CERTS_DIR")"
+  [[ $SECURE == 0 ]] || echo "Certificates for all commands: export NOKV_CERTS_DIR=$(quoted "$NOKV_CERTS_DIR") NOKV_USER=me"
   [[ $PLACEMENT == 0 ]] || find="--addr ${NODE_LISTENS[store-1]%% *}"
   cat <<END
 

@@ -57,8 +57,10 @@ pub enum LogLevel {
 pub enum RedactKeys {
     /// Log keys unchanged.
     #[default]
+    #[value(aliases = ["false", "no", "0"])]
     Off,
     /// Replace each key with a question mark.
+    #[value(aliases = ["true", "yes", "1"])]
     On,
     /// Enclose keys in ‹ and ›, so that they can be removed later.
     Marker,

@@ -46,7 +46,7 @@ pub(crate) fn separate_files(ca: PathBuf, pair: Option<(PathBuf, PathBuf)>) -> C
 
 /// The files of the user that `NOKV_USER` names, unless the variable is unset or empty.
 fn user_of_variable(directory: &Path) -> Option<CertFiles> {
-    let name = std::env::var_os("NOKV_USER").filter(|name| !name.is_empty())?;
+    let name = nokv_proto::values::variable("NOKV_USER")?;
     Some(CertFiles::of_user(directory, &name.to_string_lossy()))
 }
 

@@ -98,6 +98,12 @@ fn a_tilde_is_the_home_directory_in_every_source() {
 }
 
 #[test]
+fn redaction_can_be_set_like_a_boolean() {
+    parse("serve --workdir d --redact-keys false", &[]).unwrap();
+    parse("serve --workdir d", &[("NOKV_SERVE_REDACT_KEYS", "true")]).unwrap();
+}
+
+#[test]
 fn a_list_of_peers_is_split_like_its_variable() {
     let variable = [("NOKV_SERVE_PEER", "2=b:1,3=c:1")];
     for matches in [parse("serve --workdir d --peer 2=b:1,3=c:1", &[]), parse("serve --workdir d", &variable)] {

@@ -13,11 +13,22 @@
 mod address;
 mod paths;
 
+use std::ffi::OsString;
+
 pub use self::address::{connectable_address, host_and_port};
 pub use self::paths::{NoHome, PathKind, expand_home, path, path_variable};
 
 /// The separator of the items of a list.
 pub const LIST_SEPARATOR: char = ',';
+
+/// The value of an environment variable, or `None` if the variable is unset or empty. A file of variables that was
+/// saved on Windows leaves a carriage return, which is removed.
+#[must_use]
+pub fn variable(name: &str) -> Option<OsString> {
+    let value = std::env::var_os(name)?;
+    let trimmed = value.to_str().map(|text| OsString::from(text.trim_end_matches(['\r', '\n'])));
+    Some(trimmed.unwrap_or(value)).filter(|value| !value.is_empty())
+}
 
 /// Parses a boolean, in upper or lower case.
 #[must_use]

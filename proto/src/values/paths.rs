@@ -7,6 +7,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::{env, fmt};
 
+use super::variable;
+
 const TILDE: &str = "~";
 
 /// What a path refers to.
@@ -53,7 +55,7 @@ pub fn path(written: &Path, kind: PathKind) -> Result<PathBuf, NoHome> {
 /// home directory is unknown, the path is not expanded, and the read fails.
 #[must_use]
 pub fn path_variable(name: &str, kind: PathKind) -> Option<PathBuf> {
-    let written = PathBuf::from(env::var_os(name).filter(|value| !value.is_empty())?);
+    let written = PathBuf::from(variable(name)?);
     Some(path(&written, kind).unwrap_or(written))
 }
 

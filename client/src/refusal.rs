@@ -93,7 +93,7 @@ impl Refusal {
 /// The layers between the connection and the caller each put a prefix before `failure`, so this looks at all of it.
 /// It must not be given a text that may contain a key.
 pub(crate) fn rejected_credentials(failure: &str) -> Option<String> {
-    for code in [ErrorCode::Unauthenticated, ErrorCode::CertificateRejected, ErrorCode::ClusterMismatch] {
+    for code in [ErrorCode::Unauthenticated, ErrorCode::ClusterMismatch] {
         if let Some((before, after)) = failure.split_once(&errors::tag(code, "")) {
             return Some(errors::tag(code, format_args!("{before}{after}")));
         }
@@ -104,7 +104,6 @@ pub(crate) fn rejected_credentials(failure: &str) -> Option<String> {
         CertificateAlert::NameNotAllowed => {
             "the nodes do not serve the name in this client's certificate (--cert-allowed-cn)"
         }
-        CertificateAlert::Missing => "the nodes require a client certificate (--tls-client-auth)",
         CertificateAlert::Other => return None,
     };
     Some(errors::tag(ErrorCode::CertificateRejected, format_args!("{advice} ({failure})")))
@@ -216,9 +215,6 @@ mod tests {
             rejected_credentials("placement: [unauthenticated] blah")
                 .is_some_and(|it| it == "[unauthenticated] placement: blah")
         );
-        let missing = rejected_credentials("received fatal alert: CertificateRequired").unwrap();
-        assert!(missing.starts_with("[certificate_rejected] the nodes require a client certificate"), "{missing}");
-        assert_eq!(rejected_credentials(&missing), Some(missing));
         // The node will know the new authority in a moment, or the connection broke for another reason.
         assert!(
             ["received fatal alert: UnknownCA", "connection reset"]

@@ -7,8 +7,6 @@ pub(crate) enum CertificateAlert {
     Expired,
     Revoked,
     NameNotAllowed,
-    /// The client presented no certificate.
-    Missing,
     /// Any other problem, such as an unknown authority. It may be temporary, because nodes reload certificates within
     /// seconds.
     Other,
@@ -22,7 +20,6 @@ pub(crate) fn certificate_alert(text: &str) -> Option<CertificateAlert> {
         "CertificateExpired" => Some(CertificateAlert::Expired),
         "CertificateRevoked" => Some(CertificateAlert::Revoked),
         "AccessDenied" => Some(CertificateAlert::NameNotAllowed),
-        "CertificateRequired" => Some(CertificateAlert::Missing),
         name => (name == "UnknownCA" || name.contains("Certificate")).then_some(CertificateAlert::Other),
     }
 }

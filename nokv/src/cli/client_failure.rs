@@ -69,11 +69,7 @@ impl From<Error> for Failure {
 /// Advice for the errors that their variant's advice does not fit.
 fn specific_advice(error: &Error) -> Option<&'static str> {
     match error.code() {
-        ErrorCode::Unavailable | ErrorCode::CertificateRejected
-            if let Some(advice) = connection_advice(&error.to_string()) =>
-        {
-            Some(advice)
-        }
+        ErrorCode::Unavailable if let Some(advice) = connection_advice(&error.to_string()) => Some(advice),
         ErrorCode::DiskFull => Some("delete data or add disk space; `nokv cluster status` lists the full stores"),
         ErrorCode::ClusterMismatch => Some(ONE_CLUSTER),
         ErrorCode::ReadOnly => Some("`nokv cluster status` shows the role of a cluster"),

@@ -13,6 +13,11 @@ const OMIT_TLS: &str = "the node does not use TLS; omit --certs-dir and --ca-pat
 const ALLOW_TOKENS: &str = "to authenticate with a token alone, start the nodes with --tls-client-auth optional; \
                             otherwise specify a client certificate with --certs-dir";
 
+/// True if the TLS settings of the command do not match the node's. A retry cannot succeed.
+pub(super) fn is_tls_mismatch(cause: &str) -> bool {
+    released::requires_tls(cause) || released::lacks_tls(cause) || released::requires_certificate(cause)
+}
+
 /// The advice for a connection that failed with the message `cause`, if the message shows a known mistake.
 pub(super) fn connection_advice(cause: &str) -> Option<&'static str> {
     let mistakes = [

@@ -16,7 +16,7 @@ use nokv_transport::tls::Tls;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::{Code, Status};
 
-use super::connection_advice::connection_advice;
+use super::connection_advice::{connection_advice, is_tls_mismatch};
 use super::exit::Failure;
 use crate::node::DEFAULT_LISTEN;
 use crate::node::formation::parse_name;
@@ -98,7 +98,7 @@ impl FindArgs {
         }
         let (link, deadline) = (self.link(scope)?, Instant::now() + patience);
         while let Some(why) = why_no_store_answers(&link, deadline.saturating_duration_since(Instant::now())).await? {
-            if errors::released::requires_tls(&why) || Instant::now() + 2 * PAUSE >= deadline {
+            if is_tls_mismatch(&why) || Instant::now() + 2 * PAUSE >= deadline {
                 let advice = "start a store of the topology file, or correct its addresses; nothing was changed";
                 let advice = connection_advice(&why).unwrap_or(advice);
                 let failure = Failure::error(errors::tag(ErrorCode::Unavailable, why)).with_advice(advice);
@@ -215,7 +215,6 @@ pub(super) fn not_served(status: &Status) -> Failure {
                   (`nokv auth check`)";
     let reason = Some("not_permitted");
     let text = PlacementLink::rejection(status).unwrap_or_else(|| PlacementLink::reason(status));
-    let advice = connection_advice(&text).unwrap_or(advice);
     Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(text) }
 }
 

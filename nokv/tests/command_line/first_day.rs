@@ -9,14 +9,15 @@ use tempfile::TempDir;
 use super::{parse, words};
 use crate::harness::{Certificates, Node, Process, finish, get, nokv, reserved_address, run};
 
-/// So long that a test does not end if its command waits for the timeout.
+/// The test runner ends a test whose command waits for this timeout.
 const NO_TIMEOUT: &str = "--timeout 1h";
 
-/// The advice of a command that must fail.
+/// The advice of a command that must fail because the cluster is unavailable.
 fn advice(line: &str) -> String {
-    let (code, _, err) = run(&words(line));
-    assert_eq!(code, 1, "{line}: {err}");
-    err.split_once("\nadvice: ").unwrap_or_else(|| panic!("{line}: {err}")).1.to_owned()
+    let (code, _, err) = run(&words(&format!("{line} --json")));
+    let error: serde_json::Value = serde_json::from_str(err.lines().last().unwrap()).unwrap();
+    assert!(code == 1 && error["code"] == "unavailable", "{line}: {err}");
+    error["advice"].as_str().unwrap().to_owned()
 }
 
 #[test]
@@ -48,6 +49,10 @@ fn a_forgotten_init_is_named_and_the_new_cluster_shows_its_name() {
         assert!(advice.contains("`nokv cluster init`") && !advice.contains("recover"), "{command}: {advice}");
     }
 
+    let (_, report, _) = run(&["doctor", "--addr", &address, "--timeout", "3"]);
+    assert!(report.contains("`nokv cluster init`"), "{report}");
+    assert!(!report.contains("recover") && !report.contains("replace"), "{report}");
+
     assert_eq!(run(&["cluster", "init", "--addr", &address]).0, 0);
     let node = Node::ready(process);
     assert!(node.run(&words("cluster status")).1.contains("\nname: shop\n"));
@@ -56,26 +61,26 @@ fn a_forgotten_init_is_named_and_the_new_cluster_shows_its_name() {
 }
 
 #[test]
-fn certificates_for_a_plaintext_node_fail_at_once() {
+fn certificates_for_a_plaintext_node_are_named() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     let node = Node::start(folder.path(), &[]);
-    let flags = format!("--addr {} --certs-dir {} {NO_TIMEOUT}", node.address, certificates.directory());
-    for command in ["cluster status", "cluster init", "get k", "put k v"] {
-        let advice = advice(&format!("{command} {flags}"));
+    let flags = format!("--addr {} --certs-dir {}", node.address, certificates.directory());
+    for (command, timeout) in [("cluster status", NO_TIMEOUT), ("cluster init", NO_TIMEOUT), ("get k", "--timeout 3")] {
+        let advice = advice(&format!("{command} {flags} {timeout}"));
         assert!(advice.contains("does not use TLS"), "{command}: {advice}");
     }
 }
 
 #[test]
-fn a_token_for_a_node_that_requires_certificates_fails_at_once() {
+fn a_token_for_a_node_that_requires_certificates_is_named() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     let node = Node::start(&folder.path().join("data"), &["--certs-dir", &certificates.directory()]);
     let (token, ca) = (folder.path().join("token"), certificates.path().join("ca.crt"));
     fs::write(&token, "nokv_0").unwrap();
     fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
     let flags = format!("--addr {} --ca-path {} --token-file {}", node.address, ca.display(), token.display());
-    for command in ["cluster status", "get k"] {
-        let advice = advice(&format!("{command} {flags} {NO_TIMEOUT}"));
+    for (command, timeout) in [("cluster status", NO_TIMEOUT), ("get k", "--timeout 3")] {
+        let advice = advice(&format!("{command} {flags} {timeout}"));
         assert!(advice.contains("--tls-client-auth optional"), "{command}: {advice}");
     }
 }
@@ -92,6 +97,7 @@ fn a_variable_selects_the_user_unless_the_flag_does() {
         if code == 0 { Ok(()) } else { Err(err) }
     };
     put("bob", &[]).unwrap();
+    put("bob\r", &[]).unwrap();
     put("eve", &["--user", "ann"]).unwrap();
     assert!(put("eve", &[]).unwrap_err().contains("client.eve."));
     assert!(put("", &[]).unwrap_err().contains("several users"));

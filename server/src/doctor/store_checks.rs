@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::PlacementLink;
+use nokv_proto::errors::released::awaits_init;
 use nokv_proto::version::Version;
 
 use super::facts::{Facts, Node, Placement, Store, is_unsupported};
@@ -11,6 +12,7 @@ use super::findings::{Findings, Verdict, failure, ok, skipped, warning};
 use super::words::{counted, duration, stores};
 use crate::placement::START_NODES;
 
+const RUN_INIT: &str = "for a new cluster, run `nokv cluster init`; otherwise check the node's --join list and its log";
 const SKEW_MS_MAX: u64 = 500;
 const CERTIFICATE_WARNING_MS: u64 = 30 * 86_400_000;
 /// Labels that name a failure domain even if the cluster has not been told to use them.
@@ -31,6 +33,7 @@ pub(super) fn check(facts: &Facts, findings: &mut Findings) {
 fn placement(placement: &Placement) -> Verdict {
     match placement {
         Placement::Absent => skipped("the cluster has no placement"),
+        Placement::Unavailable(reason) if awaits_init(reason) => failure(reason, RUN_INIT),
         Placement::Unavailable(reason) => failure(reason, format!("check the address; {START_NODES}")),
         Placement::Answered(facts) => ok(format!("led by store {}", facts.view.leader_store_id)),
     }
@@ -45,6 +48,9 @@ fn answers(Store { id, address, node }: &Store) -> Verdict {
         Ok(node) if node.ping.stopping => warning("the node is shutting down", "restart it"),
         Ok(_) => ok("the node answers"),
         Err(status) if is_unsupported(status) => skipped("the node runs a release that cannot be examined"),
+        Err(status) if awaits_init(status.message()) => {
+            failure(format!("{address} has not joined a cluster"), RUN_INIT)
+        }
         Err(status) => failure(
             format!("no answer from {address}: {}", PlacementLink::reason(status)),
             "start the node, and check its log and the firewall; if its disk is lost, replace the store",

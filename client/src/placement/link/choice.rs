@@ -126,15 +126,12 @@ impl ClusterChoice {
     ) -> Result<GetMembersResponse, Status> {
         let ask = |address| ask_one(address, expected, self.name(), dialer);
         let mut asked: FuturesUnordered<_> = addresses.iter().map(String::as_str).map(ask).collect();
-        let (mut failed, mut all_lack_tls) = (None, true);
+        let mut failed = None;
         let first = loop {
             match asked.next().await {
                 Some(Ok(answer)) => break answer,
-                Some(Err(status)) => {
-                    all_lack_tls &= errors::released::lacks_tls(status.message());
-                    failed = Some(most_telling(failed, status));
-                }
-                None => return Err(failed.map_or_else(no_address, |status| self.search_failure(status, all_lack_tls))),
+                Some(Err(status)) => failed = Some(most_telling(failed, status)),
+                None => return Err(failed.unwrap_or_else(no_address)),
             }
         };
         let deadline = Instant::now() + if addresses.is_subset(&listed(&first)) { GRACE_OF_MEMBERS } else { GRACE };
@@ -147,15 +144,6 @@ impl ClusterChoice {
             (it.members.nokv_recovery_number, it.leads) > (best.members.nokv_recovery_number, best.leads)
         };
         Ok(others.into_iter().fold(first, |best, it| if newer(&best, &it) { it } else { best }).members)
-    }
-
-    /// A command does not retry if it has certificates and no node uses TLS. A server or an application retries,
-    /// because the nodes may be restarted with TLS while it runs.
-    fn search_failure(&self, status: Status, all_lack_tls: bool) -> Status {
-        if all_lack_tls && self.is_of_command() {
-            return Status::unknown(errors::tag(ErrorCode::CertificateRejected, status.message()));
-        }
-        status
     }
 
     fn check(&self, addresses: &BTreeSet<String>, first: &Answer<'_>, others: &[Answer<'_>]) -> Result<(), Status> {

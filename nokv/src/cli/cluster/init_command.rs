@@ -20,6 +20,7 @@ use tonic::{Code, Status};
 
 use super::placement_calls::said;
 use crate::cli::args::OutputArgs;
+use crate::cli::connection_advice::is_tls_mismatch;
 use crate::cli::conventions::parse_timeout;
 use crate::cli::exit::{Answer, Exit, Failure};
 use crate::cli::find_args::{default_addr, not_served, unreached};
@@ -137,12 +138,7 @@ impl Init<'_> {
 
     /// The name and the list by which the cluster is recognised: those of a waiting node, else of the command line.
     fn wanted(&self, answers: &Answers) -> Result<NodeDescription, Unfinished> {
-        let is_refusal = |it: &&Status| {
-            let cause = PlacementLink::reason(it);
-            PlacementLink::is_refused(it)
-                || errors::released::requires_tls(&cause)
-                || errors::released::lacks_tls(&cause)
-        };
+        let is_refusal = |it: &&Status| PlacementLink::is_refused(it) || is_tls_mismatch(&PlacementLink::reason(it));
         let refusals: Option<Vec<_>> = answers.values().map(|it| it.as_ref().err().filter(is_refusal)).collect();
         if let Some(status) = refusals.unwrap_or_default().first() {
             return Err(Unfinished::Failed(unreached(status)));

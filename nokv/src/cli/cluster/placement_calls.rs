@@ -19,7 +19,7 @@ use tonic::{Code, Response, Status};
 
 use super::attempts::Attempts;
 use crate::cli::connect::ConnectArgs;
-use crate::cli::connection_advice::RUN_INIT;
+use crate::cli::connection_advice::{RUN_INIT, is_tls_mismatch};
 use crate::cli::consent::Preview;
 use crate::cli::exit::{Answer, Failure, note};
 use crate::cli::find_args::{NO_PLACEMENT, unreached};
@@ -192,9 +192,10 @@ fn accepted(answer: &PlacementChangeResponse) -> Result<(), Failure> {
 
 /// True if placement has no leader, or the connection to it broke.
 pub(super) fn is_temporary(status: &Status) -> bool {
-    let is_rejected = || PlacementLink::is_refused(status) || released::requires_tls(&PlacementLink::reason(status));
+    let is_rejected = || PlacementLink::is_refused(status) || is_tls_mismatch(&PlacementLink::reason(status));
     match status.code() {
-        Code::Unavailable | Code::DeadlineExceeded => true,
+        Code::Unavailable => !released::lacks_tls(&PlacementLink::reason(status)),
+        Code::DeadlineExceeded => true,
         Code::Unknown | Code::Cancelled => !is_rejected(),
         // A status with a source was made by this process, not by the server.
         Code::Internal => std::error::Error::source(status).is_some() && !is_rejected(),

@@ -116,9 +116,6 @@ impl From<Error> for Failure {
                 "not_permitted",
                 "replication needs the permissions `admin` and `readwrite` on all keys, in both clusters",
             ),
-            (_, ErrorCode::CertificateRejected) if released::lacks_tls(&text) => {
-                ("unavailable", "that cluster does not use TLS; omit --certs-dir or --peer-certs-dir")
-            }
             (_, ErrorCode::Unauthenticated | ErrorCode::CertificateRejected) => {
                 ("not_permitted", "check that cluster's credentials: --certs-dir, --user and --token-file, or --peer-*")
             }
@@ -126,6 +123,9 @@ impl From<Error> for Failure {
                 if released::requires_tls(last) =>
             {
                 ("unavailable", "that cluster requires TLS; specify --certs-dir or --peer-certs-dir")
+            }
+            _ if released::lacks_tls(&text) => {
+                ("unavailable", "that cluster does not use TLS; omit --certs-dir or --peer-certs-dir")
             }
             _ if error.is_retryable() => ("unavailable", "run the command again; it continues where it stopped"),
             _ => ("refused", "follow the error message, then run the command again"),

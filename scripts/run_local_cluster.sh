@@ -157,7 +157,7 @@ explain() {
   nokv=$(quoted "$NOKV") find=$(quoted "${FIND[@]}")
   [[ $SECURE == 0 ]] || scheme=https certificates=" --certs-dir $(quoted "$NOKV_CERTS_DIR")"
   [[ -z $CONFIG ]] || stores=("${NODES[@]:1}")
-  [[ $SECURE == 0 ]] || echo "Certificates for all commands: export NOKV_CERTS_DIR=$(quoted "$NOKV_CERTS_DIR") NOKV_USER=me"
+  [[ $SECURE == 0 ]] || echo "For all commands: export NOKV_CERTS_DIR=$(quoted "$NOKV_CERTS_DIR") NOKV_USER=me"
   [[ $PLACEMENT == 0 ]] || find="--addr ${NODE_LISTENS[store-1]%% *}"
   cat <<END
 

@@ -67,7 +67,7 @@ impl ExportWriter {
     }
 
     /// Removes the bytes that can be written before the export is complete from `out`, and returns them. The bytes
-    /// end inside a record, so a load rejects an export that has stopped there. The binary format has a trailer instead.
+    /// end inside a record, so a load rejects an export that has stopped there. A binary export lacks its trailer.
     pub fn take_unfinished(&self, out: &mut Vec<u8>) -> Vec<u8> {
         let mut end = out.len();
         if !matches!(self.encoding, Encoding::Binary(_)) {

@@ -44,6 +44,8 @@ struct Feed {
     changes: Changes,
     /// Every event has a position as its id.
     has_positions: bool,
+    /// The request had no token, and the gateway admitted everybody at that time.
+    is_anonymous: bool,
 }
 
 pub(super) async fn subscribe(
@@ -53,6 +55,7 @@ pub(super) async fn subscribe(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response> {
+    let is_anonymous = !api.gateway.is_strict() && !headers.contains_key(header::AUTHORIZATION);
     let query = Query::parse(uri.query())?;
     let (name, _) = bucket_of(uri.path())?.ok_or_else(missing)?;
     let has_positions = query.flag("positions")?;
@@ -75,7 +78,7 @@ pub(super) async fn subscribe(
     let is_replaced = name.space_at(api.client(), from).await?.is_some_and(|space| space != layout.space);
     let replaced_at = if is_replaced { Some(api.client().timestamp().await?) } else { None };
     let changes = api.client().changes(range.clone(), from).resuming(position);
-    let feed = Feed { changes, has_positions, api, name, area, layout, prefix };
+    let feed = Feed { changes, has_positions, is_anonymous, api, name, area, layout, prefix };
     let mut first = feed.with_id(resolved(from), true);
     if let Some(now) = replaced_at {
         first += &feed.range("invalidated", &range, now);
@@ -127,7 +130,12 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<FeedPosition>> {
 
 impl Feed {
     async fn next(&mut self) -> Result<String> {
-        let next = match tokio::time::timeout(SILENCE_MAX, self.next_wanted()).await {
+        let next = tokio::time::timeout(SILENCE_MAX, self.next_wanted()).await;
+        if self.is_anonymous && self.api.gateway.is_strict() {
+            let text = "access control was enabled: reconnect with a token or a certificate".to_owned();
+            return Err(Problem::new(StatusCode::UNAUTHORIZED, "token", text));
+        }
+        let next = match next {
             Ok(Err(error)) if !error.is_retryable() => return Err(error.into()),
             Ok(Ok(next)) => next,
             Ok(Err(_)) | Err(_) => return Ok(": waiting\n\n".to_owned()),

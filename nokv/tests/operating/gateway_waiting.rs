@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use super::gateway::{Connection, Gateway};
-use crate::harness::{Node, until};
+use crate::harness::{Node, request, until};
 
 /// Waits until so many connections of a gateway wait.
 fn waiting(gateway: &Gateway, count: usize) {
@@ -85,4 +85,18 @@ fn nobody_waits_for_ever_or_takes_what_they_cannot_get() {
     let log = gateway.stop();
     assert_eq!(last.reply(), "", "it ends with the gateway");
     assert!(log.contains("listener stopped") && !log.contains("timed out waiting for connections"), "{log}");
+}
+
+#[test]
+fn a_wait_ends_when_its_account_is_deleted() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--http", "127.0.0.1:0"]);
+    let (gateway, web) = (Gateway::start(&node), node.serves("http"));
+    let [mut worker, mut observer] = [(); 2].map(|()| gateway.connect());
+    worker.expect(&[("AUTH shop any", "+OK"), ("RPUSH jobs a", ":1"), ("LPOP jobs", "a")]);
+    worker.send("BLPOP jobs 0");
+    observer.expect(&[("AUTH shop any", "+OK")]);
+    until("the wait", || observer.ask("INFO clients").contains("blocked_clients:1"));
+    assert_eq!(request(&web, "DELETE", "/accounts/shop", &[], "").status, 204);
+    assert!(worker.reply().starts_with("-NOAUTH"));
 }

@@ -1,6 +1,7 @@
 //! The gateway's own ports: they speak TLS, and each caller is the user that a certificate or a token names, over HTTP
 //! and over the Redis protocol, before a gateway of its own and within a node.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Cluster;
-use crate::harness::Gateway;
+use crate::harness::{Gateway, PATIENCE, request, until};
 
 const REDIS_ENDS: &str = "QUIT\r\n";
 
@@ -78,7 +79,7 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     assert_eq!(status(&http(Some(&nobody), web, "GET /kv/a", "")), 401);
     assert_eq!(status(&http(Some(&nobody), web, "GET /healthz", "")), 200);
     assert_eq!(status(&http(Some(&nobody), web, "GET /livez", "")), 200);
-    crate::harness::until("it is ready", || status(&http(Some(&nobody), web, "GET /readyz", "")) == 200);
+    until("it is ready", || status(&http(Some(&nobody), web, "GET /readyz", "")) == 200);
     assert_eq!(status(&http(Some(&nobody), web, "PUT /kv/b", &anns_token)), 204);
     let mistyped = format!("{}{}", &anns_token[..anns_token.len() - 1], u8::from(anns_token.ends_with('0')));
     assert!([401, 403].contains(&status(&http(Some(&nobody), web, "GET /kv/b", &mistyped))));
@@ -119,6 +120,33 @@ fn a_gateway_with_a_certificate_knows_its_callers() {
     assert!(answers.starts_with("-NOPERM") && answers.contains("never for administrators"), "{answers}");
     let answers = talk(Some(&shop), redis, &format!("SET a 1\r\nINCR a\r\nCLIENT INFO\r\n{REDIS_ENDS}"));
     assert!(answers.starts_with("+OK\r\n:2\r\n") && answers.contains(" user=shop "), "{answers}");
+}
+
+#[test]
+fn anonymous_feeds_and_waits_end_when_access_control_is_enabled() {
+    let mut cluster = Cluster::start();
+    cluster.restart(&["--http", "127.0.0.1:0", "--redis", "127.0.0.1:0"]);
+    cluster.add_users();
+    let node = cluster.node.as_ref().unwrap();
+    let (web, redis) = (node.serves("http"), node.serves("redis"));
+    let bucket = "/accounts/shop/buckets/orders";
+    assert_eq!(request(&web, "PUT", bucket, &[], "").status, 201);
+    let send = |address: &str, text: &str| {
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(text.as_bytes()).unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
+    };
+    let mut feed = send(&web, &format!("GET {bucket}/changes HTTP/1.1\r\nHost: {web}\r\n\r\n"));
+    assert_eq!(status(&feed.next().unwrap()), 200);
+    let mut waiter = send(&redis, "BLPOP jobs 0\r\n");
+    until("the wait", || talk(None, &redis, &format!("INFO clients\r\n{REDIS_ENDS}")).contains("blocked_clients:1"));
+
+    cluster.enable();
+    cluster.does("ann", "put k private --bucket shop/orders");
+    let line = feed.find(|line| line.contains("private") || line.contains("\"status\"")).unwrap();
+    assert!(line.contains("401"), "{line}");
+    assert!(waiter.next().unwrap().starts_with("-NOAUTH"));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Waiting for an element: the connection runs the command again whenever there may be one. An element is taken only
 //! while the other side is there to get it, so it is watched meanwhile.
 //!
+//! The login is checked again before each look, because a wait can outlast an account or the time without access
+//! control.
+//!
 //! An unavailable cluster is waited out like an empty key, because workers such as Celery's exit after an error.
 
 use std::collections::BTreeSet;
@@ -43,10 +46,7 @@ impl Connection {
         stopped: &mut watch::Receiver<bool>,
     ) -> io::Result<Option<Reply>> {
         self.session.show(call.command.name);
-        // A time that makes no sense is the command's to refuse.
-        let time_max = waits_for(call.command.name, &call.args).unwrap_or_default();
-        let until = time_max.and_then(|time| Instant::now().checked_add(time));
-        let first = self.run_single(&mut call, Group::Pipeline).await;
+        let (until, first) = (call.deadline(), self.run_single(&mut call, Group::Pipeline).await);
         if !is_nothing(&first) {
             return Ok(Some(first));
         }
@@ -59,6 +59,9 @@ impl Connection {
         let (mut pause, mut looked) = (PAUSE, Instant::now());
         loop {
             if waiter.is_first() || looked.elapsed() >= QUEUED_PAUSE {
+                if let Err(refused) = self.admit(call.command).await {
+                    return Ok(Some(refused));
+                }
                 let reply = if !is_bound || self.shared.pin.has_ended() {
                     let reply = self.run_single(&mut call, Group::Pipeline).await;
                     is_bound = !is_unserved(&reply);
@@ -66,6 +69,8 @@ impl Connection {
                         waiter = self.shared.enqueue(&call);
                     }
                     reply
+                } else if let Err(refused) = self.shared.check_login().await {
+                    refused
                 } else if call.database == self.shared.databases.absent() {
                     match self.shared.databases.find(self.shared.gateway.client(), call.selected).await {
                         // One at a time, so that they keep their order.
@@ -118,6 +123,11 @@ impl Call {
     /// The entries that it takes elements from.
     fn sources(&self) -> BTreeSet<Key> {
         self.keys().take(if self.is_move() { 1 } else { usize::MAX }).collect()
+    }
+
+    /// When the wait times out. The command itself rejects an invalid timeout.
+    fn deadline(&self) -> Option<Instant> {
+        Instant::now().checked_add(waits_for(self.command.name, &self.args).unwrap_or_default()?)
     }
 
     fn is_move(&self) -> bool {

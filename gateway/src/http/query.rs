@@ -46,11 +46,11 @@ impl Query {
         self.given(name).filter(|value| !value.is_empty())
     }
 
-    /// True for `name`, `name=true` and `name=1`.
+    /// True for `name`, `name=true` and `name=1`. Python's HTTP clients send `True` and `False`.
     pub(super) fn flag(&self, name: &str) -> Result<bool> {
         match self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_deref()) {
-            Some(None | Some(b"true" | b"1")) => Ok(true),
-            None | Some(Some(b"" | b"false" | b"0")) => Ok(false),
+            Some(None | Some(b"true" | b"True" | b"1")) => Ok(true),
+            None | Some(Some(b"" | b"false" | b"False" | b"0")) => Ok(false),
             Some(Some(_)) => Err(Problem::invalid(format!("{name} must be true or false"))),
         }
     }

@@ -4,6 +4,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
@@ -66,6 +67,23 @@ fn fill(node: &Node) -> Vec<Value> {
 /// Waits until a node reads the named pipe `file`: only then can it be opened for writing.
 fn until_read(file: &Path) -> File {
     until("a reader", || OpenOptions::new().write(true).custom_flags(nix::libc::O_NONBLOCK).open(file))
+}
+
+#[test]
+fn a_copy_of_a_running_location_restores_the_newest_data_once_it_is_enabled() {
+    let (dir, path) = site();
+    let (first, copy) = (start(&dir, "first", &[]), format!("{path}-copy"));
+    put(&first, "a");
+    does(&first, &enable(&path));
+    // The copy fails if a temporary file is renamed meanwhile.
+    until("a copy", || Command::new("cp").args(["-rT", &path, &copy]).status().unwrap().success());
+    put(&first, "b");
+    does(&first, &enable(&copy));
+    drop(first);
+
+    let second = start(&dir, "second", &[]);
+    notes(&second, &format!("restore {copy}"));
+    assert_eq!(keys(&second), ["a", "b"]);
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::time::Duration;
 use indicatif::HumanBytes;
 use nokv_client::Timestamp;
 use nokv_proto::nokvpb::{
-    BackupSchedule, BackupScheduleResponse, BackupStatus, GetBackupStatusRequest, Problem, SetBackupScheduleRequest,
+    BackupInterval, BackupSchedule, BackupScheduleResponse, BackupStatus, GetBackupStatusRequest, Problem,
+    SetBackupScheduleRequest,
 };
 use nokv_server::doctor::words::{counted, duration, printable};
 use serde_json::{Value, json};
@@ -120,11 +121,18 @@ pub(super) async fn disable(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     Ok(said(cluster.output.json, text.to_owned(), &json!({ "enabled": false })).with_notes(note))
 }
 
-/// The last interval that can be restored, and the number of earlier intervals.
+/// The last interval that can be restored, and the number of earlier intervals. A new backup is a single point in time
+/// until the next upload of the log, and must not hide the interval before it.
 fn restorable(status: &BackupStatus) -> String {
-    let Some((last, earlier)) = status.restorable.split_last() else { return "nothing".to_owned() };
+    let is_point = |it: &BackupInterval| it.from_ts == it.to_ts;
+    let (earlier, last, point) = match &status.restorable[..] {
+        [] => return "nothing".to_owned(),
+        [earlier @ .., last, point] if is_point(point) && !is_point(last) => (earlier, last, Some(point)),
+        [earlier @ .., last] => (earlier, last, None),
+    };
     let age = duration(Timestamp(status.now).physical_ms().saturating_sub(Timestamp(last.to_ts).physical_ms()));
     let mut text = format!("from {} to {} ({age} ago)", date_of(last.from_ts), date_of(last.to_ts));
+    text.extend(point.map(|point| format!(", and at {}", date_of(point.to_ts))));
     if !earlier.is_empty() {
         text += &format!(", and {} in `nokv backup list`", counted(earlier.len() as u64, "earlier interval"));
     }
@@ -162,4 +170,19 @@ fn answer(cluster: &ClusterArgs, status: &BackupStatus) -> Answer {
         "problems": problems.iter().map(problem_json).collect::<Value>(),
     });
     said(cluster.output.json, lines.join("\n"), &value).with_notes(&status.notes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_backup_does_not_hide_the_interval_of_the_log() {
+        let at = |seconds: u64| (seconds * 1_000) << 18;
+        let interval = |from, to| BackupInterval { from_ts: at(from), to_ts: at(to), history: 0 };
+        let restorable = vec![interval(1, 50), interval(59, 59)];
+        let text = super::restorable(&BackupStatus { restorable, now: at(60), ..BackupStatus::default() });
+        assert!(text.starts_with("from 1970-01-01T00:00:01Z to 1970-01-01T00:00:50Z"), "{text}");
+        assert!(text.ends_with(", and at 1970-01-01T00:00:59Z"), "{text}");
+    }
 }

@@ -67,7 +67,9 @@ impl<E: Engine> FeedStateService<E> {
         let mut begun = LogBackupTask { start_ts, checkpoint: start_ts, ..LogBackupTask::default() };
         // A stopped log is continued without a gap if its changes are still there, also after its files were moved.
         if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
-            match storage.check_log_task(history, stopped.id).await {
+            // A copy that was made while the log was running lacks the last segments.
+            let reached = if stopped.target == target { 0 } else { stopped.checkpoint };
+            match storage.check_log_checkpoint(history, stopped.id, reached).await {
                 Err(error) if error.is_retryable() => return Ok(Err((ErrorCode::Refused, error.to_string()))),
                 // In a location that was emptied on purpose, the log starts now, and a schedule makes a backup for it.
                 Err(_) if stopped.target != target || take_over => {}

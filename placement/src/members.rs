@@ -163,9 +163,14 @@ impl Group {
         if chosen.is_empty() {
             return voters;
         }
-        // A voter that is down may return, so it stays until it can be replaced.
+        // A voter that is down may return, so it stays until it can be replaced. A voter that is being removed stays
+        // only while a possible successor is disconnected.
+        let may_succeed =
+            |it: &Candidate| it.hosts && it.availability == Availability::Disconnected && !voters.contains(&it.store);
+        let awaits_successor = self.candidates.iter().any(may_succeed);
+        let leaving = voters_that(&[Availability::Removing]).into_iter().filter(|_| awaits_successor);
         let missing = wanted.saturating_sub(chosen.len());
-        chosen.extend(voters_that(&[Availability::Down]).into_iter().take(missing));
+        chosen.extend(leaving.chain(voters_that(&[Availability::Down])).take(missing));
         chosen
     }
 

@@ -220,6 +220,18 @@ fn a_store_that_is_removed_goes_even_unreplaced_but_not_as_the_last() {
 }
 
 #[test]
+fn a_store_that_is_removed_votes_while_its_successor_is_disconnected() {
+    for (successor, expected) in [(Up, vec![1, 3, 4]), (Down, vec![1, 3])] {
+        let mut group = group("aaaa", &[1, 2, 3], 3);
+        candidate(&mut group, 2).availability = Removing;
+        candidate(&mut group, 4).availability = Disconnected;
+        assert_eq!(group.next_step(), None);
+        candidate(&mut group, 4).availability = successor;
+        assert_eq!(converge(&mut group), [expected]);
+    }
+}
+
+#[test]
 fn nothing_is_begun_during_a_joint_change() {
     let mut group = group("aaa", &[1, 2], 3);
     group.peers[1].set_role(PeerRole::IncomingVoter);

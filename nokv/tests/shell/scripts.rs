@@ -16,6 +16,7 @@ fn a_script_stops_at_its_first_error_and_names_the_line() {
         ("serve", 2, "unknown statement \"serve\""),
         ("put b", 2, "required arguments"),
         ("put b -h", 2, "unexpected argument '-h'"),
+        ("put b Issue #42", 2, "data or a comment"),
         ("put b \"1", 2, "missing closing quote"),
         ("put b 'two words'", 2, "use double quotes"),
         ("put b --value-file -", 2, "standard input contains the statements"),

@@ -62,6 +62,13 @@ fn a_transaction_with_a_failed_statement_commits_nothing() {
 }
 
 #[test]
+fn statements_after_a_mistyped_begin_do_not_commit() {
+    let (folder, node) = start();
+    converse(&node, folder.path(), &[], &[("nokv> ", "BEGIN TRANSACTION;\rput a 1\rrollback\rput b 2\rexit\r")]);
+    assert_eq!(node.does(&["scan"]), "b\t2\n");
+}
+
+#[test]
 fn ctrl_c_discards_the_line_and_ctrl_d_the_transaction() {
     let (folder, node) = start();
     let discarded = format!("put b 2{CTRL_C}");

@@ -62,7 +62,7 @@ pub(crate) fn from_lines(text: &str) -> Result<Vec<Step>, ScriptError> {
     let mut steps = Vec::new();
     for (n, line) in text.lines().enumerate() {
         let at = |problem| ScriptError { place: format!("line {}", n + 1), problem };
-        let words = split_words(line).map_err(at)?;
+        let (words, _) = split_words(line).map_err(at)?;
         if !words.is_empty() {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             steps.push(step(&words).map_err(at)?);
@@ -97,7 +97,8 @@ fn step(words: &[&str]) -> Result<Step, String> {
     }
 }
 
-pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
+/// The words of a line, and its comment with the `#`.
+pub(crate) fn split_words(line: &str) -> Result<(Vec<String>, &str), String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {
@@ -114,7 +115,7 @@ pub(crate) fn split_words(line: &str) -> Result<Vec<String>, String> {
         words.push(word);
         rest = behind.trim_start();
     }
-    Ok(words)
+    Ok((words, rest))
 }
 
 /// The word up to the closing quote, and what is behind that.

@@ -76,14 +76,17 @@ impl Grammar {
     }
 
     pub(super) fn parse(&mut self, line: &str) -> Result<Statement, Failure> {
-        let mut words = split_words(line).map_err(Failure::usage)?;
+        let (mut words, comment) = split_words(line).map_err(Failure::usage)?;
         let Some(first) = words.first_mut() else { return Ok(Statement::Empty) };
-        // If `BEGIN;` failed at a prompt, the lines that were typed ahead would commit one by one.
         *first = first.trim_end_matches(';').to_ascii_lowercase();
         let name = &first.clone();
         if self.root.find_subcommand(name).is_none() {
             let names = Vec::from_iter(self.root.get_subcommands().map(Command::get_name)).join(", ");
             return Err(Failure::usage(format!("unknown statement {name:?}")).with_advice(format!("use {names}")));
+        }
+        if comment.chars().nth(1).is_some_and(|it| !it.is_whitespace()) {
+            let failure = Failure::usage("a word that begins with # may be data or a comment");
+            return Err(failure.with_advice("put the data in double quotes, or a space after the # of a comment"));
         }
         if words.iter().any(|word| word.starts_with('\'')) {
             note("single quotes are part of a key or value; use double quotes around text that contains spaces");
@@ -115,6 +118,12 @@ impl Grammar {
         }
         Ok(())
     }
+}
+
+/// True if the line is meant to begin a transaction, whether or not the line is valid.
+pub(super) fn means_begin(line: &str) -> bool {
+    let line = line.trim_start().to_ascii_lowercase();
+    ["begin", "start", "multi"].iter().any(|word| line.starts_with(word))
 }
 
 fn is_given(arguments: &ArgMatches, flag: &Arg) -> bool {

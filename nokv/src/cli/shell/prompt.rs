@@ -34,7 +34,7 @@ pub(super) fn run(session: &mut Session, uses_history_file: bool) -> Result<(), 
             if let Ok(statement) = &parsed {
                 history = history.and_then(|file| file.append(line, statement));
             }
-            match session.execute(parsed) {
+            match session.execute(line, parsed) {
                 Ok(flow) if flow.is_break() => break 'input,
                 Ok(_) => {}
                 Err(failure) => {

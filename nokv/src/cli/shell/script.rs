@@ -19,7 +19,7 @@ pub(super) fn run(session: &mut Session) -> Result<(), Failure> {
             begin_line = number;
         }
         let Some(line) = read_line(&mut input).transpose() else { break };
-        let executed = session.execute(line.and_then(|line| grammar.parse(&line)));
+        let executed = line.and_then(|line| session.execute(&line, grammar.parse(&line)));
         if executed.map_err(|failure| at_line(failure, number))?.is_break() {
             break;
         }

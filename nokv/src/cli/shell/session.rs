@@ -11,7 +11,7 @@ use nokv_client::{Client, Isolation};
 use serde_json::json;
 
 use super::connection::Connection;
-use super::grammar::{Control, Statement};
+use super::grammar::{Control, Statement, means_begin};
 use super::transaction::OpenTransaction;
 use crate::cli::args::Command;
 use crate::cli::cluster::placement_calls::said;
@@ -65,7 +65,13 @@ impl Session {
     }
 
     /// Runs a parsed line and prints its answer. Breaks after `exit`.
-    pub(super) fn execute(&mut self, parsed: Result<Statement, Failure>) -> Result<ControlFlow<()>, Failure> {
+    pub(super) fn execute(
+        &mut self,
+        line: &str,
+        parsed: Result<Statement, Failure>,
+    ) -> Result<ControlFlow<()>, Failure> {
+        // If the transaction cannot begin, the statements that were typed ahead must not commit one by one.
+        let is_begin = means_begin(line);
         let answer = match parsed {
             Ok(Statement::Empty) => Ok(Answer::ok("")),
             Ok(Statement::Help(text)) => Ok(Answer::ok(text)),
@@ -78,7 +84,7 @@ impl Session {
         };
         // The exit code of an answer is ignored: a key that is not found is a result, not an error.
         let printed = answer.and_then(write_answer);
-        if printed.is_err() && self.is_in_transaction() {
+        if printed.is_err() && (self.is_in_transaction() || is_begin) {
             self.state = State::Failed;
         }
         printed.map(|_| ControlFlow::Continue(()))
@@ -93,8 +99,6 @@ impl Session {
         if self.is_in_transaction() {
             return Err(Failure::usage("a transaction is already open").with_advice(ROLL_BACK));
         }
-        // If the transaction cannot begin, the statements after it must not commit one by one.
-        self.state = State::Failed;
         let open = self.connection.run(|client| OpenTransaction::begin(client, isolation))?;
         let start_ts = open.start_ts().0;
         self.state = State::Open(Box::new(open));

@@ -128,10 +128,8 @@ fn check_empty(directory: &Path) -> Result<(), String> {
              the directory, and see `nokv db salvage` and \"Damaged files\" in docs/operations.md"
         ));
     }
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err("not a NoKV database, and not empty; choose an empty directory".to_owned())
+    let Some(name) = names.iter().min() else { return Ok(()) };
+    Err(format!("not a NoKV database, and not empty; choose an empty directory (this one contains {name:?})"))
 }
 
 /// Writes the marker atomically, whenever the machine stops.

@@ -67,7 +67,7 @@ fn a_directory_with_other_files_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("letter.txt"), "dear").unwrap();
     let reason = reason(open(directory.path()), directory.path());
-    assert_eq!(reason, "not a NoKV database, and not empty; choose an empty directory");
+    assert!(reason.contains("choose an empty directory (this one contains \""), "{reason}");
     let names: Vec<_> = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
 }

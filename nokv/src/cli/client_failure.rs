@@ -54,11 +54,7 @@ impl From<Error> for Failure {
                  --bucket ACCOUNT/BUCKET, or check your identity (--certs-dir, --user, --token-file); a scan needs \
                  permission for its whole range, so give it an end key or --prefix",
             ),
-            Error::Refused { .. } => (
-                Exit::Error,
-                "refused",
-                "follow the error message, or compare the versions and limits of this client and the server",
-            ),
+            Error::Refused { .. } => (Exit::Error, "refused", "correct the cause that the error names, and try again"),
             Error::Protocol(_) => (Exit::Error, "protocol", "this is a server bug; please report it with this message"),
         };
         let advice = specific_advice(&error).unwrap_or(advice);

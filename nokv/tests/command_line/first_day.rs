@@ -86,6 +86,19 @@ fn a_token_for_a_node_that_requires_certificates_is_named() {
 }
 
 #[test]
+fn a_snapshot_is_not_said_to_keep_a_dropped_space() {
+    let folder = TempDir::new().unwrap();
+    let node = Node::start(folder.path(), &[]);
+    for command in ["space create s", "put a 1 --space s", "snapshot create before"] {
+        node.does(&words(command));
+    }
+    assert!(node.does(&words("space drop s --dry-run")).contains("snapshots do not keep"));
+    node.does(&words("space drop s"));
+    let (_, _, error) = node.run(&words("get a --space s --at before"));
+    assert!(error.contains("from a backup") && !error.contains("space create"), "{error}");
+}
+
+#[test]
 fn a_variable_selects_the_user_unless_the_flag_does() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     certificates.cert(&["create-client", "bob"]);

@@ -30,7 +30,7 @@ fn the_past_is_named_by_age_date_or_snapshot() {
     until("a safe point", || if at("5").2.contains("safe point") { Ok(()) } else { Err(Value::Null) });
     let (code, _, said) = at("5");
     assert!(code == 1 && said.contains("the oldest readable time is 20"), "{said}");
-    assert!(said.contains("nokv snapshot create NAME") && !said.contains("compare the versions"), "{said}");
+    assert!(said.contains("nokv snapshot create NAME") && !said.contains("correct the cause"), "{said}");
     let (_, _, said) = node.run(&["scan", "--at", "5", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&said).unwrap()["reason"], "snapshot_too_old");
 }

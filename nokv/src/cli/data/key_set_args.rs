@@ -13,6 +13,9 @@ use crate::cli::exit::Failure;
 use crate::cli::moment::Moment;
 use crate::cli::names::parse_bucket;
 
+const DROPPED: &str = "check the name; a space or bucket that was dropped cannot be read at an earlier time, and can \
+                       only be restored from a backup";
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct KeySetArgs {
     #[command(flatten)]
@@ -47,13 +50,15 @@ impl KeySetArgs {
     }
 
     pub(super) async fn open(&self, client: &Client) -> Result<KeySet, Failure> {
-        match (&self.in_space.space, &self.bucket) {
-            (Some(space), _) => KeySet::space(client, space).await?.ok_or_else(|| self.not_found()),
-            (None, Some(Target { account, name: bucket })) => {
-                KeySet::bucket(client, account, bucket).await?.ok_or_else(|| self.not_found())
-            }
-            (None, None) => Ok(KeySet::plain(client)),
-        }
+        self.find(client).await?.ok_or_else(|| self.not_found())
+    }
+
+    async fn find(&self, client: &Client) -> Result<Option<KeySet>, Failure> {
+        Ok(match (&self.in_space.space, &self.bucket) {
+            (Some(space), _) => KeySet::space(client, space).await?,
+            (None, Some(Target { account, name: bucket })) => KeySet::bucket(client, account, bucket).await?,
+            (None, None) => Some(KeySet::plain(client)),
+        })
     }
 
     /// The keys, and the timestamp of `at` or of now.
@@ -63,7 +68,8 @@ impl KeySetArgs {
         at: Option<&Moment>,
         connect: &ConnectArgs,
     ) -> Result<(KeySet, Timestamp), Failure> {
-        let keys = self.open(client).await?;
+        let missing = || if at.is_some() { self.not_found().with_advice(DROPPED) } else { self.not_found() };
+        let keys = self.find(client).await?.ok_or_else(missing)?;
         let at = match at {
             Some(at) => at.version(keys.client(), connect).await?,
             None => keys.client().timestamp().await?,

@@ -117,7 +117,8 @@ async fn remove(client: &Client, name: &str, consent: ConsentArgs, connect: &Con
             count += 1;
         }
         let (preview, _) = connect.preview(format!("drop space {name}")).await?;
-        if let Some(answer) = consent.confirm(&preview.item("entries", count).harmless_if(count == 0), json)? {
+        let preview = preview.item("entries", count).line("named snapshots do not keep these entries");
+        if let Some(answer) = consent.confirm(&preview.harmless_if(count == 0), json)? {
             return Ok(answer);
         }
     }

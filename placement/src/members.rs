@@ -26,7 +26,7 @@ pub enum Availability {
     Disconnected,
     /// It has been disconnected for long. It is replaced if another store can take its place.
     Down,
-    /// It is being removed, or has been. It loses its membership even without a replacement.
+    /// It is being removed, or has been. It loses its membership unless a possible successor is disconnected.
     Removing,
 }
 

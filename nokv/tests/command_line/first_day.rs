@@ -99,6 +99,15 @@ fn a_snapshot_is_not_said_to_keep_a_dropped_space() {
 }
 
 #[test]
+fn a_comment_that_looks_like_data_gets_a_note() {
+    let folder = TempDir::new().unwrap();
+    let (node, script) = (Node::start(&folder.path().join("data"), &[]), folder.path().join("script"));
+    fs::write(&script, "#!script\nput a 1 # one\nput title Issue #42\n").unwrap();
+    let (code, _, err) = finish(nokv(&["txn", "--addr", &node.address]).stdin(fs::File::open(script).unwrap()));
+    assert!(code == 0 && err.matches("is a comment").count() == 1 && err.contains("line 3"), "{err}");
+}
+
+#[test]
 fn a_variable_selects_the_user_unless_the_flag_does() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     certificates.cert(&["create-client", "bob"]);

@@ -143,7 +143,7 @@ impl Connection {
                     if let Some(call) = self.accept(request, wire).await? {
                         self.send(wire).await?;
                         let reply = self.wait(call, &mut wire.socket, &mut wire.input, stopped).await?;
-                        self.ends = reply.is_none();
+                        self.ends |= reply.is_none();
                         self.replies.extend(reply.map(Some));
                     }
                     if matches!(self.replies.last(), Some(Some(reply)) if reply.ends_pipeline()) {

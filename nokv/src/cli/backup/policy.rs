@@ -130,9 +130,10 @@ fn restorable(status: &BackupStatus) -> String {
         [earlier @ .., last, point] if is_point(point) && !is_point(last) => (earlier, last, Some(point)),
         [earlier @ .., last] => (earlier, last, None),
     };
-    let age = duration(Timestamp(status.now).physical_ms().saturating_sub(Timestamp(last.to_ts).physical_ms()));
-    let mut text = format!("from {} to {} ({age} ago)", date_of(last.from_ts), date_of(last.to_ts));
-    text.extend(point.map(|point| format!(", and at {}", date_of(point.to_ts))));
+    let newest = Timestamp(point.unwrap_or(last).to_ts);
+    let age = duration(Timestamp(status.now).physical_ms().saturating_sub(newest.physical_ms()));
+    let also = point.map(|point| format!(", and at {}", date_of(point.to_ts))).unwrap_or_default();
+    let mut text = format!("from {} to {}{also} ({age} ago)", date_of(last.from_ts), date_of(last.to_ts));
     if !earlier.is_empty() {
         text += &format!(", and {} in `nokv backup list`", counted(earlier.len() as u64, "earlier interval"));
     }
@@ -183,6 +184,6 @@ mod tests {
         let restorable = vec![interval(1, 50), interval(59, 59)];
         let text = super::restorable(&BackupStatus { restorable, now: at(60), ..BackupStatus::default() });
         assert!(text.starts_with("from 1970-01-01T00:00:01Z to 1970-01-01T00:00:50Z"), "{text}");
-        assert!(text.ends_with(", and at 1970-01-01T00:00:59Z"), "{text}");
+        assert!(text.contains(", and at 1970-01-01T00:00:59Z (1"), "{text}");
     }
 }

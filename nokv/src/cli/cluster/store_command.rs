@@ -170,7 +170,7 @@ async fn until_removed(store: u64, args: &OneArgs) -> Result<Answer, Failure> {
             let left = last.unwrap_or(Left::Nothing);
             let text = format!("store {store}: {left}, with no progress for two minutes");
             let advice = match left {
-                Left::Placement => "keep the node running until another node that can host placement has joined",
+                Left::Placement => "keep the node running until another node that can host placement is connected",
                 _ => CONTINUES,
             };
             return Err(Failure::error(text).after_change(advice));

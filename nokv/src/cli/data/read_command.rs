@@ -156,11 +156,7 @@ impl ScanArgs {
             return Answer::json(&json!({ "pairs": Vec::from_iter(pairs.iter().map(row)), "next": next }));
         }
         let row = |pair| if self.keys_only { format!("{}\n", key(pair)) } else { row_text(pair) };
-        let how = match (self.reverse, self.start.as_bytes().is_empty()) {
-            (false, _) => "from".to_owned(),
-            (true, true) => "with the arguments -".to_owned(),
-            (true, false) => format!("with the arguments {}", self.start),
-        };
+        let how = if self.reverse { format!("with the arguments {}", self.start) } else { "from".to_owned() };
         let note = next.map(|next| format!("more rows are available; continue {how} {next}, or raise --limit"));
         Answer::ok(pairs.iter().map(row).collect::<String>()).with_notes(note)
     }

@@ -5,6 +5,8 @@
 
 use nokv_topology::{KeyText, KeyTextError, ValueText};
 
+use crate::cli::exit::note;
+
 /// One step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -62,7 +64,11 @@ pub(crate) fn from_lines(text: &str) -> Result<Vec<Step>, ScriptError> {
     let mut steps = Vec::new();
     for (n, line) in text.lines().enumerate() {
         let at = |problem| ScriptError { place: format!("line {}", n + 1), problem };
-        let (words, _) = split_words(line).map_err(at)?;
+        let (words, is_ambiguous) = split_words(line).map_err(at)?;
+        // Scripts for earlier releases may have such comments, so the line is not rejected.
+        if is_ambiguous {
+            note(&format!("line {}: the text from # on is a comment; put data with # in double quotes", n + 1));
+        }
         if !words.is_empty() {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             steps.push(step(&words).map_err(at)?);
@@ -97,8 +103,8 @@ fn step(words: &[&str]) -> Result<Step, String> {
     }
 }
 
-/// The words of a line, and its comment with the `#`.
-pub(crate) fn split_words(line: &str) -> Result<(Vec<String>, &str), String> {
+/// The words of a line, and whether they are followed by a comment that may be meant as data, such as `#42`.
+pub(crate) fn split_words(line: &str) -> Result<(Vec<String>, bool), String> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
     while !rest.is_empty() && !rest.starts_with('#') {
@@ -115,7 +121,8 @@ pub(crate) fn split_words(line: &str) -> Result<(Vec<String>, &str), String> {
         words.push(word);
         rest = behind.trim_start();
     }
-    Ok((words, rest))
+    let is_ambiguous = !words.is_empty() && rest.chars().nth(1).is_some_and(|it| !it.is_whitespace());
+    Ok((words, is_ambiguous))
 }
 
 /// The word up to the closing quote, and what is behind that.

@@ -76,7 +76,7 @@ impl Grammar {
     }
 
     pub(super) fn parse(&mut self, line: &str) -> Result<Statement, Failure> {
-        let (mut words, comment) = split_words(line).map_err(Failure::usage)?;
+        let (mut words, is_ambiguous) = split_words(line).map_err(Failure::usage)?;
         let Some(first) = words.first_mut() else { return Ok(Statement::Empty) };
         *first = first.trim_end_matches(';').to_ascii_lowercase();
         let name = &first.clone();
@@ -84,7 +84,7 @@ impl Grammar {
             let names = Vec::from_iter(self.root.get_subcommands().map(Command::get_name)).join(", ");
             return Err(Failure::usage(format!("unknown statement {name:?}")).with_advice(format!("use {names}")));
         }
-        if comment.chars().nth(1).is_some_and(|it| !it.is_whitespace()) {
+        if is_ambiguous {
             let failure = Failure::usage("a word that begins with # may be data or a comment");
             return Err(failure.with_advice("put the data in double quotes, or a space after the # of a comment"));
         }

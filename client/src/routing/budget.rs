@@ -16,6 +16,7 @@ use tracing::debug;
 use super::retry_tokens::{PLACEMENT, RetryTokens};
 use crate::error::{Error, InvalidInput, Result};
 use crate::refusal::{THIS_CLIENT, rejected_credentials};
+use crate::rpc::foreign_text::certificate_alert;
 use crate::stats::Counters;
 
 /// The reason for a backoff. Each reason has its own delays and its own attempt counter.
@@ -161,6 +162,11 @@ impl Budget {
     pub(crate) fn note_unreachable(&mut self, failure: impl Into<String>) {
         let failure = failure.into();
         self.rejection = rejected_credentials(&failure);
+        // A node closes the connection after its alert, so a later attempt may see only a closed connection.
+        let has_alert = |text: &str| certificate_alert(text).is_some();
+        if self.rejection.is_none() && !has_alert(&failure) && self.last.as_deref().is_some_and(has_alert) {
+            return;
+        }
         self.last = Some(self.rejection.as_deref().map_or(failure, |reason| plain(reason).into_owned()));
     }
 
@@ -286,6 +292,16 @@ mod tests {
             error,
             Error::Unavailable { operation: "test", waited: began.elapsed(), last: "nobody leads".to_owned() }
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_closed_connection_does_not_hide_a_certificate_alert() {
+        let mut budget = Budget::new("test", Duration::from_secs(60), &Shared::new(7, None));
+        budget.note_unreachable("received fatal alert: CertificateRequired");
+        budget.note_unreachable("connection closed");
+        assert!(budget.last().contains("CertificateRequired"));
+        budget.note("no leader");
+        assert_eq!(budget.last(), "no leader");
     }
 
     #[tokio::test(start_paused = true)]

@@ -68,8 +68,12 @@ impl<E: Engine> FeedStateService<E> {
         // A stopped log is continued without a gap if its changes are still there, also after its files were moved.
         if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
             // A copy that was made while the log was running lacks the last segments.
-            let reached = if stopped.target == target { 0 } else { stopped.checkpoint };
-            match storage.check_log_checkpoint(history, stopped.id, reached).await {
+            let found = if stopped.target == target {
+                storage.check_log_task(history, stopped.id).await
+            } else {
+                storage.check_log_checkpoint(history, stopped.id, stopped.checkpoint).await
+            };
+            match found {
                 Err(error) if error.is_retryable() => return Ok(Err((ErrorCode::Refused, error.to_string()))),
                 // In a location that was emptied on purpose, the log starts now, and a schedule makes a backup for it.
                 Err(_) if stopped.target != target || take_over => {}

@@ -127,6 +127,7 @@ names! {
     TRUST_STALE_PRIMARY = "trust the primary of a pessimistic lock",
     TRUST_STOPPED_CLOCK = "trust a clock that stood still",
     VOTE_RIGHT_AFTER_RESTART = "vote right after a restart",
+    WAIT_FOR_UNREACHABLE_LEARNER = "wait for a learner that the leader cannot reach",
     WAKE_NO_WAITER = "wake nobody when a lock is released",
     WRITE_TO_FROZEN_REGION = "write to what is frozen",
 }

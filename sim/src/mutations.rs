@@ -35,7 +35,7 @@ const fn mutation(name: &'static str, place: &'static str, within_seeds: u64) ->
 }
 
 /// All of them.
-pub const MUTATIONS: [Mutation; 166] = [
+pub const MUTATIONS: [Mutation; 167] = [
     mutation(failpoint::SEND_BEFORE_SYNC, "raftstore: ready", 40),
     mutation(failpoint::DO_NOT_SYNC, "raftstore: ready", 10),
     mutation(failpoint::BACK_UP_BELOW_SAFE_POINT, "server: backup", 12),
@@ -129,6 +129,7 @@ pub const MUTATIONS: [Mutation; 166] = [
     mutation(failpoint::MOVE_THROUGH_EXTRA_VOTER, "moves*", 40),
     mutation(failpoint::PROMOTE_EMPTY_LEARNER, "moves*", 40),
     mutation(failpoint::STAY_IN_JOINT_STATE, "moves*", 40),
+    mutation(failpoint::WAIT_FOR_UNREACHABLE_LEARNER, "moves*", 40),
     mutation(failpoint::KEEP_THREE_MEMBERS, "placement: members", 50),
     mutation(failpoint::KEEP_SETTINGS_IN_MEMORY, "placement: settings", 50),
     mutation(failpoint::KEEP_EVENTS_IN_MEMORY, "placement: settings", 50),

@@ -22,13 +22,16 @@ fn regions_stay_available_when_a_store_fails_at_any_step_of_a_move() {
 #[cfg(feature = "failpoints")]
 #[test]
 fn each_invariant_of_moves_finds_its_planted_bug() {
-    use nokv_engine::failpoint::{MOVE_THROUGH_EXTRA_VOTER, PROMOTE_EMPTY_LEARNER, STAY_IN_JOINT_STATE};
+    use nokv_engine::failpoint::{
+        MOVE_THROUGH_EXTRA_VOTER, PROMOTE_EMPTY_LEARNER, STAY_IN_JOINT_STATE, WAIT_FOR_UNREACHABLE_LEARNER,
+    };
     use nokv_sim::mutations::{MUTATIONS, find};
 
     for (name, rule) in [
         (MOVE_THROUGH_EXTRA_VOTER, "a majority of the configured replicas serves"),
         (PROMOTE_EMPTY_LEARNER, "only a learner that has caught up"),
         (STAY_IN_JOINT_STATE, "the joint state is left at once"),
+        (WAIT_FOR_UNREACHABLE_LEARNER, "a removal ends beside a broken link"),
     ] {
         let found = MUTATIONS.iter().find(|it| it.name == name).and_then(|mutation| find(mutation, 1));
         assert!(found.as_ref().is_some_and(|(_, by)| by.contains(rule)), "{name}: {found:?}");

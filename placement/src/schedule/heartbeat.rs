@@ -1,7 +1,7 @@
 //! A region's heartbeat: its operator advances, ends or is given up; without one, the region is checked for urgent
 //! repairs. The response is the step in flight; it is repeated with each heartbeat until it is done.
 
-use nokv_engine::failpoint::{self, MOVE_THROUGH_EXTRA_VOTER};
+use nokv_engine::failpoint::{self, MOVE_THROUGH_EXTRA_VOTER, WAIT_FOR_UNREACHABLE_LEARNER};
 use nokv_proto::metapb::Peer;
 use nokv_raftstore::{RegionId, StoreId};
 
@@ -79,7 +79,27 @@ impl Scheduler {
         if operator.kind == Kind::Merge && info.voters().any(|peer| is_not_up(StoreId(peer.store_id))) {
             self.end(state, id, Outcome::Cancelled, "a store of the region is not up", now_ms);
         }
+        if let Some(to) = self.leader_for_learner(state, info, now_ms)
+            && let Some(operator) = self.operators.get_mut(&id)
+        {
+            operator.steps.insert(operator.at, Step::Transfer(to));
+        }
         self.recount(id, Some(info));
+    }
+
+    /// The voter that should lead because the region's operator waits for a learner that the leader cannot reach. The
+    /// learner's store is up, so the fault may be one link. Only one other leader is tried for each promotion.
+    fn leader_for_learner(&self, state: &State, info: &RegionInfo, now_ms: u64) -> Option<StoreId> {
+        let operator = self.operators.get(&info.id()).filter(|_| !failpoint::is_on(WAIT_FOR_UNREACHABLE_LEARNER))?;
+        let Some(Step::Promote(store)) = operator.current() else { return None };
+        let learner = info.learners().find(|peer| peer.store_id == store.0)?;
+        let was_tried = matches!(operator.steps.get(..operator.at), Some([.., Step::Transfer(_)]));
+        if was_tried || info.down.iter().all(|down| down.peer.0 != learner.id) {
+            return None;
+        }
+        let (look, mut voters) = (self.look(state, now_ms), info.voters().map(|peer| StoreId(peer.store_id)));
+        let stays = |voter| !operator.steps.contains(&Step::Remove(voter));
+        voters.find(|voter| Some(*voter) != info.leader_store() && stays(*voter) && look.may_lead(info, *voter))
     }
 
     /// Ends operators of regions that send no heartbeats any more: they are merged away, or their time runs out.

@@ -1,5 +1,5 @@
-//! Health of other stores, as the Raft leaders on this store see it: which have a voter that does not answer, and which
-//! have one that stays behind. Hibernated regions are skipped: their peers were level, and send nothing.
+//! Health of other stores, as the Raft leaders on this store see it: which have a replica that does not answer, and
+//! which have a voter that stays behind. Hibernated regions are skipped: their peers were level, and send nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +14,8 @@ use crate::placement::{SCORE_LAGGING, SCORE_UNRESPONSIVE};
 
 /// Time without an answer from which a follower counts as unresponsive.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
+/// The same for a learner. Its store may first have to remove a replica that overlaps the region.
+const LEARNER_UNRESPONSIVE_AFTER: Duration = Duration::from_secs(10);
 /// A follower that still lacks an entry so long after it was committed is lagging.
 const LAGGING_AFTER: Duration = Duration::from_secs(3);
 /// Number of regions whose progress is requested at a time.
@@ -47,8 +49,8 @@ impl FollowerWatch {
     fn judge(&mut self, regions: &[LeaderProgress], now: Instant) -> Scores {
         let (before, mut scores) = (std::mem::take(&mut self.missing), Scores::new());
         for (region, committed, progress) in regions {
-            // A learner may take long to receive its snapshot, and no quorum depends on it.
-            for follower in progress.iter().filter(|it| it.peer.role() != PeerRole::Learner) {
+            // A learner may take long to receive its snapshot, and responds to heartbeats meanwhile.
+            for follower in progress.iter().filter(|it| it.peer.role() != PeerRole::Learner || is_silent_learner(it)) {
                 let key = (*region, follower.peer.id);
                 let still_missing = before.get(&key).filter(|(index, _)| follower.matched_index < *index);
                 let (index, since) = still_missing.copied().unwrap_or((*committed, now));
@@ -68,6 +70,11 @@ impl FollowerWatch {
         }
         scores
     }
+}
+
+/// True if the peer is a learner that its leader cannot reach.
+pub(super) fn is_silent_learner(progress: &PeerProgress) -> bool {
+    progress.peer.role() == PeerRole::Learner && progress.inactive_for >= LEARNER_UNRESPONSIVE_AFTER
 }
 
 async fn progress_of<E: Engine>(raftstore: Raftstore<E>) -> Vec<LeaderProgress> {
@@ -111,11 +118,16 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_does_not_answer_is_reported_and_a_learner_is_not() {
-        let mut learner = follower(4, 0, 60);
-        learner.peer.set_role(PeerRole::Learner);
-        let region = (RegionId(1), 7, vec![follower(2, 7, 1), follower(3, 7, 2), learner]);
-        let scores = FollowerWatch::default().judge(&[region], Instant::now());
-        assert_eq!(Vec::from_iter(scores), [(3, SCORE_UNRESPONSIVE)]);
+    fn a_replica_that_does_not_answer_is_reported_and_a_learner_that_is_behind_is_not() {
+        let learner = |store, inactive_s| {
+            let mut learner = follower(store, 0, inactive_s);
+            learner.peer.set_role(PeerRole::Learner);
+            learner
+        };
+        let (mut watch, began) = (FollowerWatch::default(), Instant::now());
+        let regions = [(RegionId(1), 7, vec![follower(2, 7, 1), follower(3, 7, 2), learner(4, 9), learner(5, 10)])];
+        for now in [began, began + LAGGING_AFTER] {
+            assert_eq!(Vec::from_iter(watch.judge(&regions, now)), [(3, SCORE_UNRESPONSIVE), (5, SCORE_UNRESPONSIVE)]);
+        }
     }
 }

@@ -37,6 +37,7 @@ use tonic::{Code, Request, Status, Streaming};
 use super::addresses::{KeptAddresses, stores_digest};
 use super::copies::{find_copy, is_a_copy};
 use super::cpu_usages;
+use super::followers::is_silent_learner;
 use super::isolation::LastHeartbeat;
 use super::loads::{Counted, StoreLoad, sample, stop_sampling};
 use super::own_health::{HealthReport, OwnHealth};
@@ -66,7 +67,7 @@ const STORE_EVERY: Duration = Duration::from_secs(3);
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Heartbeats that may wait for the connection.
 const WAITING_MAX: usize = 1_024;
-/// A peer is reported to be down once it has said nothing for so long. Clients read from none that is, and placement
+/// A voter is reported to be down once it has said nothing for so long. Clients read from none that is, and placement
 /// gives it no part in anything: a restart, or a moment on a busy machine, is no reason for that.
 const DOWN_AFTER: Duration = Duration::from_mins(5);
 
@@ -532,7 +533,7 @@ pub async fn beat<E: Engine>(
     let size = status.size.unwrap_or_default();
     let progress = raftstore.progress(state.region.region_id()).await.unwrap_or_default();
     let others = progress.iter().filter(|it| it.peer.id != state.peer.id);
-    let down = others.clone().filter(|it| it.inactive_for >= DOWN_AFTER);
+    let down = others.clone().filter(|it| it.inactive_for >= DOWN_AFTER || is_silent_learner(it));
     let described = |it: &PeerProgress| PeerStats { peer: Some(it.peer), down_seconds: it.inactive_for.as_secs() };
     let pending = others.filter(|it| it.state != ProgressState::Replicate || it.matched_index == 0);
     RegionHeartbeatRequest {

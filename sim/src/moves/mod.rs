@@ -1,5 +1,6 @@
 //! Scenarios in which an operator adds, removes and replaces stores under load, without waiting for earlier moves.
-//! After each action, a store of some region fails when that region's move reaches a chosen step.
+//! After each action, a store of some region fails when that region's move reaches a chosen step. The last
+//! removal runs while one link to a new store is broken.
 //!
 //! Invariant: outside the joint state, a region accepts writes whenever a majority of its configured number of replicas
 //! is up. `joint.rs` checks how the joint state is entered and left.
@@ -41,7 +42,7 @@ const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
 /// The scenarios with an operator who changes the stores.
 pub fn scenarios() -> Vec<Scenario> {
     let Some(base) = crate::scenario::WITH_PLACEMENT.first() else { return Vec::new() };
-    let scenario = |(name, stores)| Scenario { name, stores, spares: 2 * ACTIONS, clients: 2, ..*base };
+    let scenario = |(name, stores)| Scenario { name, stores, spares: 2 * ACTIONS + 1, clients: 2, ..*base };
     [("moves_three_stores", 3), ("moves_five_stores", 5)].map(scenario).into()
 }
 
@@ -104,13 +105,8 @@ pub async fn run(world: &Arc<World>, scenario: &Scenario) -> Result<(), String> 
         world.start_all();
         operator.stop_removed();
     }
-    within(REPAIRED_WITHIN, "every removal ends", || {
-        let state = records(world).ok_or("placement has no leader")?;
-        let removing = state.stores().find(|it| it.state() == StoreState::Offline).map(StoreRecord::id);
-        removing.map_or(Ok(()), |store| Err(format!("store {store} is being removed")))
-    })
-    .await?;
-    operator.stop_removed();
+    operator.await_removals("every removal ends").await?;
+    operator.remove_beside_broken_link().await?;
     operator.writer.resolve_locks().await
 }
 
@@ -208,6 +204,41 @@ impl Operator {
                 return Err(format!("a majority of the configured replicas serves: {up} voters are up of {region:?}"));
             }
         }
+        Ok(())
+    }
+
+    /// Adds a store that has no link to the leader of some region, and removes a follower of that region.
+    async fn remove_beside_broken_link(&mut self) -> Result<(), String> {
+        let world = self.world.clone();
+        let led = |region: Region| {
+            let leader =
+                world.nodes().into_iter().find(|it| it.handle.leader_regions().contains(&region.region_id()))?;
+            let follower = region.peers.iter().map(|peer| StoreId(peer.store_id)).find(|it| *it != leader.store)?;
+            Some((leader.store, follower))
+        };
+        let stores = world.atlas.current().into_iter().find_map(led);
+        let Some(((far, old), new)) = stores.zip(world.next_spare().map(|slot| slot.store)) else { return Ok(()) };
+        begins(&world, format_args!("store {new} is added without a link to store {far}, and store {old} is removed"));
+        let links = [(far, new), (new, far)];
+        links.into_iter().for_each(|(from, to)| world.network.partition(from, to));
+        world.add_store();
+        let is_known = || records(&world).and_then(|state| state.store(new).map(drop)).ok_or(String::new());
+        within(REPAIRED_WITHIN, "the new store registers", is_known).await?;
+        ask(&world, move |it| async move { it.decide(Command::RemoveStore(old)).await }).await;
+        self.await_removals("a removal ends beside a broken link").await?;
+        links.into_iter().for_each(|(from, to)| world.network.mend(from, to));
+        Ok(())
+    }
+
+    /// Waits until no store is being removed, and stops the removed nodes.
+    async fn await_removals(&self, rule: &str) -> Result<(), String> {
+        within(REPAIRED_WITHIN, rule, || {
+            let state = records(&self.world).ok_or("placement has no leader")?;
+            let removing = state.stores().find(|it| it.state() == StoreState::Offline).map(StoreRecord::id);
+            removing.map_or(Ok(()), |store| Err(format!("store {store} is being removed")))
+        })
+        .await?;
+        self.stop_removed();
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The Rust client of NoKV, a distributed, transactional key-value database. The client finds the nodes, follows leader
-//! changes and region splits, and retries each operation until its deadline.
+//! changes and region splits, and retries each operation until its deadline. For this example, start a node with
+//! `nokv serve --workdir data`.
 //!
 //! ```no_run
 //! use nokv_client::{Client, Result};
@@ -33,7 +34,7 @@
 //! | Commit a list of [`Mutation`]s | [`Client::mutate_with`] |
 //! | Read a range | [`Client::scan_forward`], [`Client::scan_reverse`], [`Client::scan_stream`] |
 //! | Read at one timestamp | [`Client::snapshot`] |
-//! | Let entries expire | [`Client::space`], [`Space::set_with_ttl`] |
+//! | Let entries expire | [`Client::space`], [`Space::set_with_ttl`]; [`SpaceTransaction::insert_with_ttl`] for a lock |
 //! | Follow changes | [`Client::changes`] |
 //! | Use raw keys | [`Client::raw_get`], [`Client::raw_batch_put`], [`Client::raw_compare_and_swap`] |
 //! | Handle a failure | [`Error`] |

@@ -178,7 +178,8 @@ impl Rows {
 impl Client {
     /// The first `limit` pairs of `range` with their latest committed values, from one snapshot, in key order.
     ///
-    /// Rows are held in memory: keep `limit` small, and continue after the last key for more.
+    /// Rows are held in memory: keep `limit` small, or use [`Client::scan_stream`]. The next page starts at the last
+    /// key followed by a zero byte.
     ///
     /// # Errors
     /// [`Error::Locked`] or [`Error::Unavailable`] at the deadline; [`InvalidInput::EmptyRange`].

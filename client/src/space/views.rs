@@ -203,7 +203,19 @@ impl SpaceTransaction<'_> {
         self.put(key, value)
     }
 
-    /// Like [`SpaceTransaction::insert`], with a time to live.
+    /// Like [`SpaceTransaction::insert`], with a time to live. An entry can expire up to three seconds early, so give a
+    /// lock a much longer time to live.
+    ///
+    /// ```no_run
+    /// # use nokv_client::Refusal;
+    /// # async fn acquire(client: nokv_client::Client, ttl: std::time::Duration) -> nokv_client::Result<bool> {
+    /// let locks = client.space("locks").await?;
+    /// match client.update(async |txn| txn.space(&locks).insert_with_ttl("job", "alice", ttl).await).await {
+    ///     Err(error) if matches!(error.refusal(), Some(Refusal::AlreadyExists { .. })) => Ok(false),
+    ///     result => result.map(|()| true),
+    /// }
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// As [`SpaceTransaction::insert`] and [`SpaceTransaction::put_with_ttl`].

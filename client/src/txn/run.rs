@@ -12,7 +12,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::routing::budget::{Budget, Wait};
 
-/// The error type of a transaction's closure: the client's error, or a type that can contain it.
+/// The error type of the closure of [`Client::run`]: the client's error, or a type that can contain it.
+/// [`Client::transact`] does not need this trait.
 pub trait TransactionError: From<Error> {
     /// Returns the client's error, if this value holds one. Any other error stops the retries, and nothing is written.
     fn client_error(&self) -> Option<&Error>;

@@ -18,6 +18,7 @@ impl Client {
     /// must have no side effects that are unsafe to repeat.
     ///
     /// Each attempt runs a clone of `work`. The closure may borrow variables, but not mutably: return results instead.
+    /// The future is `Send` if `work`, its future and its result are `Send`.
     ///
     /// ```no_run
     /// # async fn example(client: nokv_client::Client, page: &str) -> nokv_client::Result<()> {
@@ -70,8 +71,18 @@ impl Client {
         self.transact_each(true, work).await.map(|(value, _)| value)
     }
 
-    /// Like [`Client::mutate`], but allocates the timestamps, and retries with new ones after a write conflict. `work`
-    /// may read at the start timestamp, and returns the mutations. The result is the commit timestamp.
+    /// Commits the mutations that `work` returns, and returns the commit timestamp. `work` may read at the start
+    /// timestamp, and runs again after a write conflict. To return your own error type, use [`Client::transact`].
+    ///
+    /// ```no_run
+    /// # use nokv_client::Mutation;
+    /// # async fn example(client: nokv_client::Client) -> nokv_client::Result<nokv_client::Timestamp> {
+    /// client.mutate_with(async |txn| {
+    ///     let old = txn.get("title").await?.unwrap_or_default();
+    ///     Ok(vec![Mutation::set("title", "new"), Mutation::set("previous", old)])
+    /// }).await
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// As [`Client::update`].

@@ -13,16 +13,17 @@ mod workloads;
 
 use std::path::PathBuf;
 
-use stores::{Store, fjall::Fjall, lmdb::Lmdb, nokv::Nokv, redb::Redb, rocks::Rocks};
+use stores::{Store, fjall::Fjall, lmdb::Lmdb, nokv::Nokv, redb::Redb, rocks::Rocks, sqlite::Sqlite};
 use workloads::{WORKLOADS, run};
 
 type Open = fn(&std::path::Path) -> Box<dyn Store>;
 
-const STORES: [(&str, Open); 5] = [
+const STORES: [(&str, Open); 6] = [
     ("rocksdb", |path| Box::new(Rocks::open(path))),
     ("nokv", |path| Box::new(Nokv::open(path))),
     ("fjall", |path| Box::new(Fjall::open(path))),
     ("redb", |path| Box::new(Redb::open(path))),
+    ("sqlite", |path| Box::new(Sqlite::open(path))),
     ("heed", |path| Box::new(Lmdb::open(path))),
 ];
 

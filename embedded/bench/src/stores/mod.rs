@@ -6,6 +6,7 @@ pub mod lmdb;
 pub mod nokv;
 pub mod redb;
 pub mod rocks;
+pub mod sqlite;
 
 /// Size of the cache.
 pub const CACHE_BYTES: usize = 256 << 20;

@@ -9,6 +9,17 @@
 //!
 //! `data/release-0.4.tar.gz` was written by f17ef914: one node after `kill -9`, with the jobs of a backup and of the
 //! restore of `from/` as `copy/`, a value within its commit record, a space, a keyspace, a user and a named snapshot.
+//!
+//! `data/release-0.5.tar.gz` was written by release 0.5. `killed` and `promoted` are single nodes after `kill -9`.
+//!
+//! - `killed` has a backup policy for `/mnt/backups/sample`, the expired feed `mirror`, the account `shop` with a
+//!   unique index on numbers, and the user of the deleted account `bank`. The stored size of its region includes 3 MiB
+//!   of values that were deleted.
+//! - `location` is the location of that policy. `apple` is `backup` in the owner's backup, `log` at the end of the log,
+//!   and `guest` in the backup of a restored cluster, which precedes the end of the log.
+//! - `promoted` was a standby, and was promoted while its primary, `primary.invalid`, was down.
+//!
+//! A node dials its former address when it starts, so both nodes ran at 127.0.35.1, which no test uses.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,9 +28,10 @@ use bytes::Bytes;
 use nokv_proto::kvrpcpb::{ApiVersion, Context, RawGetRequest, RawGetResponse, RawPutRequest, RawPutResponse};
 use nokv_proto::pdpb::GetRegionRequest;
 use nokv_proto::tikvpb::tikv_client::TikvClient;
+use serde_json::{Value, json};
 use tonic::transport::Channel;
 
-use crate::harness::{Node, run, until};
+use crate::harness::{ANY_PORT, Certificates, Gateway, Node, get, request, run, until};
 
 /// What a command says of the node's cluster; it must succeed.
 fn ask(node: &Node, words: &[&str]) -> String {
@@ -205,4 +217,111 @@ fn directories_of_formats_2_and_3_open_whole_and_go_on() {
             ask(&node, &["put", "pear", "green"]);
         }
     }
+}
+
+/// Starts a node in `dir/name`. Its only backup location is `dir/location`, whatever its schedule says.
+fn start_confined(dir: &Path, name: &str, flags: &[&str]) -> Node {
+    let location = dir.join("location");
+    let confined = ["--status-addr", "off", "--backup-location", location.to_str().unwrap()];
+    Node::start(&dir.join(name), &[&confined, flags].concat())
+}
+
+/// Checks the index in the sample of release 0.5. Its numbers are adjacent doubles, and an index of an earlier release
+/// rounds the first to the second.
+fn assert_index_is_exact(node: &Node) {
+    let (http, items) = (node.serves("http"), "/accounts/shop/buckets/items/kv");
+    for (price, key) in [("12.584630094163247", "exact"), ("12.584630094163249", "next")] {
+        let (status, body) = get(&http, &format!("{items}?index=price&equals={price}&keys_only=true"));
+        assert_eq!(status, 200, "{body}");
+        assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["items"], json!([{ "key": key }]), "{price}");
+        let duplicate = request(&http, "PUT", &format!("{items}/again"), &[], format!(r#"{{"price":{price}}}"#));
+        assert_eq!(duplicate.json()["type"], "taken", "{duplicate:?}");
+    }
+}
+
+#[test]
+fn a_directory_of_release_0_5_keeps_its_size_index_expired_feed_and_backup_policy() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("release-0.5", dir.path());
+    let workdir = dir.path().join("killed");
+    let (code, _, error) = run(&["db", "check", "--dir", workdir.to_str().unwrap()]);
+    assert_eq!(code, 0, "{error}");
+    let node = start_confined(dir.path(), "killed", &["--http", ANY_PORT]);
+    // Without the stored size, the node would count the region, and find less than 1 MiB.
+    until("the stored size is reported", || {
+        let (_, body) = node.get("/pd/api/v1/regions");
+        let regions: Value = serde_json::from_str(&body).unwrap_or_default();
+        if regions["regions"][0]["approximate_size"] == 3 { Ok(()) } else { Err(body) }
+    });
+    assert_eq!(ask(&node, &["scan"]), "apple\tlog\npear\tgreen");
+    assert_eq!(node.json(&["cluster", "status"])["cluster_version"], "0.5");
+    let marker = std::fs::read_to_string(workdir.join("NOKV")).unwrap();
+    assert_eq!(marker, "nokv engine, format 2, requires NoKV 0.5 or later\n");
+    assert_index_is_exact(&node);
+    for (feed, has_expired) in [("mirror", true), ("new", false)] {
+        let events = ask(&node, &["changes", "--name", feed, "--no-follow", "--json"]);
+        assert_eq!(events.contains("invalidated"), has_expired, "{feed}: {events}");
+    }
+    // Only the location of a policy replaces the node's own as the default.
+    let (code, _, error) = node.run(&["backup", "list"]);
+    assert!(code == 1 && error.contains("file:///mnt/backups/sample is not allowed"), "{error}");
+}
+
+#[test]
+fn accounts_of_release_0_5_keep_their_roles_and_a_deleted_one_passes_nothing_on() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("release-0.5", dir.path());
+    let certificates = Certificates::new();
+    certificates.cert(&["create-client", "shop"]);
+    let certs_dir = certificates.directory();
+    let node = start_confined(dir.path(), "killed", &["--certs-dir", &certs_dir]);
+    let run_as = |user: &str, words: &[&str]| node.run(&[words, &["--certs-dir", &certs_dir, "--user", user]].concat());
+    let does_as = |user: &str, words: &[&str]| {
+        let (code, out, error) = run_as(user, words);
+        if code == 0 { Ok(out) } else { Err(error) }
+    };
+    until("the node serves", || does_as("ann", &["get", "apple"]));
+
+    // The role `deleted:bank` keeps the former user, which has a token, out of a new account of that name.
+    let gateway = Gateway::with(&node.address, &["--certs-dir", &certs_dir, "--user", "ann"]);
+    let created = gateway.ask("PUT", "/accounts/bank", &[], "");
+    assert!(created.status == 201 && created.text().contains("tokens from a deleted account"), "{created:?}");
+    let users = does_as("ann", &["user", "list"]).unwrap();
+    assert!(users.contains("account:shop") && !users.contains("account:bank"), "{users}");
+
+    does_as("ann", &["user", "create", "ann", "--role", "root"]).unwrap();
+    until("access control is enabled", || does_as("ann", &["auth", "enable"]));
+    until("other keys are denied", || run_as("shop", &["get", "apple"]).2.contains("permission denied"));
+    let item = does_as("shop", &["get", "--bucket", "shop/items", "exact"]).unwrap();
+    assert_eq!(item.trim_end(), r#"{"price":12.584630094163247}"#);
+}
+
+#[test]
+fn a_promoted_standby_of_release_0_5_reports_its_unfenced_primary() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("release-0.5", dir.path());
+    let node = start_confined(dir.path(), "promoted", &[]);
+    assert_eq!(ask(&node, &["scan"]), "apple\tred\npear\tgreen");
+    let problems = || node.json(&["cluster", "status"])["problems"].to_string();
+    let before = problems();
+    assert!(before.contains("cluster 6252781549483215093, is not fenced"), "{before}");
+    ask(&node, &["replication", "stop"]);
+    let after = problems();
+    assert!(!after.contains("is not fenced"), "{after}");
+}
+
+#[test]
+fn a_location_of_release_0_5_restores_the_newest_data_of_its_owner_by_default() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("release-0.5", dir.path());
+    let node = start_confined(dir.path(), "new", &["--http", ANY_PORT]);
+    // The file `policy` selects the end of the log. Without the guest's claims, the history would be ambiguous.
+    ask(&node, &["restore"]);
+    assert_eq!(ask(&node, &["scan"]), "apple\tlog\npear\tgreen");
+    assert_index_is_exact(&node);
+    for (value, backup) in [("backup", "471636675319037952"), ("guest", "471636676014505984")] {
+        ask(&node, &["restore", "--prefix", "apple", "--as", value, "--backup", backup]);
+        assert_eq!(ask(&node, &["get", value]), value);
+    }
+    ask(&node, &["backup", "verify"]);
 }

@@ -76,7 +76,7 @@ fn sample(name: &str) -> Storage {
 
 #[tokio::test]
 async fn the_samples_of_all_releases_are_readable() {
-    for name in ["0.3", "0.3-encrypted", "0.4", "0.4-encrypted"] {
+    for name in ["0.3", "0.3-encrypted", "0.4", "0.4-encrypted", "0.5", "0.5-encrypted"] {
         let found: Vec<_> = content(&sample(name), 20).await.unwrap().into_values().collect();
         let (x, z) = (Record::put("x", vec![7; 1000], 3, 4), Record::put("z", "", 11, 12));
         assert_eq!(found, [Record::raw("b", "raw"), Record::raw_v2("y", "expires", 99), x, z]);

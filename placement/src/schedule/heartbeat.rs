@@ -79,27 +79,38 @@ impl Scheduler {
         if operator.kind == Kind::Merge && info.voters().any(|peer| is_not_up(StoreId(peer.store_id))) {
             self.end(state, id, Outcome::Cancelled, "a store of the region is not up", now_ms);
         }
-        if let Some(to) = self.leader_for_learner(state, info, now_ms)
-            && let Some(operator) = self.operators.get_mut(&id)
-        {
-            operator.steps.insert(operator.at, Step::Transfer(to));
-        }
+        self.avoid_broken_link(state, info, now_ms);
         self.recount(id, Some(info));
     }
 
-    /// The voter that should lead because the region's operator waits for a learner that the leader cannot reach. The
-    /// learner's store is up, so the fault may be one link. Only one other leader is tried for each promotion.
-    fn leader_for_learner(&self, state: &State, info: &RegionInfo, now_ms: u64) -> Option<StoreId> {
-        let operator = self.operators.get(&info.id()).filter(|_| !failpoint::is_on(WAIT_FOR_UNREACHABLE_LEARNER))?;
-        let Some(Step::Promote(store)) = operator.current() else { return None };
-        let learner = info.learners().find(|peer| peer.store_id == store.0)?;
-        let was_tried = matches!(operator.steps.get(..operator.at), Some([.., Step::Transfer(_)]));
-        if was_tried || info.down.iter().all(|down| down.peer.0 != learner.id) {
-            return None;
+    /// Handles an operator that waits for a store which is up, but has no link to placement or to the region's leader.
+    /// A learner gets one other leader. After that, only a repair keeps waiting: it would be planned again at once.
+    fn avoid_broken_link(&mut self, state: &State, info: &RegionInfo, now_ms: u64) {
+        let id = info.id();
+        let Some(operator) = self.operators.get(&id) else { return };
+        let is_down = |store| {
+            let learner = info.learners().find(|peer| StoreId(peer.store_id) == store);
+            learner.is_some_and(|learner| info.down.iter().any(|down| down.peer.0 == learner.id))
+        };
+        match operator.current() {
+            Some(Step::Transfer(store)) if self.heartbeats.is_silent(store, now_ms) => {
+                return self.end(state, id, Outcome::Cancelled, "the target store sends no heartbeats", now_ms);
+            }
+            Some(Step::Promote(store)) if is_down(store) && !failpoint::is_on(WAIT_FOR_UNREACHABLE_LEARNER) => {}
+            _ => return,
         }
-        let (look, mut voters) = (self.look(state, now_ms), info.voters().map(|peer| StoreId(peer.store_id)));
-        let stays = |voter| !operator.steps.contains(&Step::Remove(voter));
-        voters.find(|voter| Some(*voter) != info.leader_store() && stays(*voter) && look.may_lead(info, *voter))
+        let was_tried = matches!(operator.steps.get(..operator.at), Some([.., Step::Transfer(_)]));
+        let (look, voters) = (self.look(state, now_ms), info.voters().map(|peer| StoreId(peer.store_id)));
+        let others = voters.filter(|it| !was_tried && Some(*it) != info.leader_store() && look.may_lead(info, *it));
+        let other = others.min_by_key(|voter| operator.steps.contains(&Step::Remove(*voter)));
+        drop(look);
+        match (other, self.operators.get_mut(&id)) {
+            (Some(to), Some(operator)) => operator.steps.insert(operator.at, Step::Transfer(to)),
+            (None, Some(operator)) if operator.kind != Kind::Repair => {
+                self.end(state, id, Outcome::Cancelled, "the learner does not respond", now_ms);
+            }
+            _ => {}
+        }
     }
 
     /// Ends operators of regions that send no heartbeats any more: they are merged away, or their time runs out.

@@ -83,9 +83,10 @@ impl Look<'_> {
     }
 
     /// True if a store is fit to lead, and its heartbeats arrive. A silent store may have no link to placement, and
-    /// would then reject writes.
+    /// would then reject writes. So may a store that has sent no heartbeat since placement's leader was elected.
     pub(super) fn takes_leaders(&self, store: StoreId) -> bool {
-        self.heartbeats.may_lead(store) && !self.heartbeats.is_silent(store, self.now_ms)
+        let heartbeats = &self.heartbeats;
+        heartbeats.has_heard(store) && heartbeats.may_lead(store) && !heartbeats.is_silent(store, self.now_ms)
     }
 
     /// True if a peer on a store may be made leader now.

@@ -159,6 +159,10 @@ impl Heartbeats {
         now_ms.saturating_sub(self.heard.get(&store).map_or(self.began_ms, |(at_ms, _)| *at_ms))
     }
 
+    pub(super) fn has_heard(&self, store: StoreId) -> bool {
+        self.heard.contains_key(&store)
+    }
+
     pub(super) fn report(&self, store: StoreId) -> StoreReport {
         self.heard.get(&store).map(|(_, report)| *report).unwrap_or_default()
     }

@@ -12,11 +12,14 @@ use crate::Cf;
 /// Garbage collection runs if at least one part in this many is dead. It copies the oldest files first, even if the
 /// dead values are in newer files.
 const DEAD_SHARE: u64 = 5;
+/// RocksDB starts a compaction only if enough of the oldest files is dead, so old live values would shield all newer
+/// files. Once one part in this many of all files is dead, the oldest files are rewritten whatever they hold.
+const FORCED_SHARE: u64 = 2;
 /// One compaction may copy one part in this many of the live values, if that is more than `MOVE_BYTES_MAX`.
 const MOVE_SHARE: u64 = 16;
 
-/// The age cutoff that each column family has, by `Cf as usize`.
-pub(super) type Cutoffs = [f64; Cf::ALL.len()];
+/// The age cutoff that each column family has, and whether its collection is forced, by `Cf as usize`.
+pub(super) type Cutoffs = [(f64, bool); Cf::ALL.len()];
 
 /// The share of the blob files, oldest first, whose live values a compaction should copy. RocksDB applies the share to
 /// the number of files, and any file may be full. The share is a power of two, so that it seldom changes.
@@ -33,10 +36,12 @@ impl Compactor {
     /// otherwise. Does nothing during a manual compaction.
     pub(super) fn adjust_blob_collection(&self, cf: Cf, is_busy: bool) {
         let (Some(mut cutoffs), Some(family)) = (self.cutoffs.try_lock(), self.family(cf)) else { return };
-        let share = if is_busy { cutoff(self.blobs(cf), self.room_bytes(), self.blob_file_bytes) } else { 0.0 };
-        if let Some(current) = cutoffs.get_mut(cf as usize).filter(|current| current.total_cmp(&share).is_ne()) {
-            self.set_blob_collection(family, share, 1.0 / DEAD_SHARE as f64);
-            *current = share;
+        let blobs = self.blobs(cf);
+        let share = if is_busy { cutoff(blobs, self.room_bytes(), self.blob_file_bytes) } else { 0.0 };
+        let is_forced = share > 0.0 && blobs.is_dead_by(FORCED_SHARE);
+        if let Some(current) = cutoffs.get_mut(cf as usize).filter(|current| **current != (share, is_forced)) {
+            self.set_blob_collection(family, share, if is_forced { 0.0 } else { 1.0 / DEAD_SHARE as f64 });
+            *current = (share, is_forced);
         }
     }
 

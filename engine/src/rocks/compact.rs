@@ -55,6 +55,13 @@ impl Blobs {
         self.dead_bytes > 0 && self.dead_bytes.saturating_mul(share) >= self.bytes
     }
 
+    /// The number of files whose live values one step may copy. A nearly full disk gets one file at a time, because
+    /// nothing else would free its space.
+    fn files_to_move(&self, room_bytes: u64, move_bytes_max: u64, file_bytes: u64) -> u64 {
+        let bytes = (room_bytes / ROOM_SHARE).max(room_bytes.min(file_bytes)).min(move_bytes_max);
+        if self.live_bytes() <= bytes { self.files } else { bytes / file_bytes }
+    }
+
     /// True if rewriting them frees enough.
     pub(super) fn are_worth_rewriting(&self) -> bool {
         self.dead_bytes >= GAIN_BYTES_MIN && self.is_dead_by(GAIN_SHARE)
@@ -113,8 +120,8 @@ impl Compactor {
         let mut done = 0.0;
         while done < 1.0 {
             let (blobs, slices) = (self.blobs(cf), slices(&self.tables(cf)));
-            let room = (self.room_bytes() / ROOM_SHARE).min(MOVE_BYTES_MAX.saturating_mul(slices.len() as u64));
-            let files = if blobs.live_bytes() <= room { blobs.files } else { room / self.blob_file_bytes };
+            let move_bytes_max = MOVE_BYTES_MAX.saturating_mul(slices.len() as u64);
+            let files = blobs.files_to_move(self.room_bytes(), move_bytes_max, self.blob_file_bytes);
             if files == 0 {
                 return blobs.files == 0;
             }
@@ -161,7 +168,7 @@ impl Compactor {
         let mut options = CompactOptions::default();
         options.set_bottommost_level_compaction(last_level);
         let mut cutoffs = self.cutoffs.lock();
-        let current = cutoffs.get_mut(cf as usize).map_or(0.0, std::mem::take);
+        let current = cutoffs.get_mut(cf as usize).map_or(0.0, |current| std::mem::take(current).0);
         if blob_share > 0.0 || current > 0.0 {
             self.set_blob_collection(family, blob_share, 1.0);
         }
@@ -212,5 +219,17 @@ impl Compactor {
     pub(super) fn room_bytes(&self) -> u64 {
         let Ok(disk) = nix::sys::statvfs::statvfs(self.db.path()) else { return u64::MAX };
         disk.blocks_available().saturating_mul(disk.fragment_size()).saturating_sub(SPARE_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_moves_a_blob_file_whenever_the_disk_has_room_for_one() {
+        let blobs = Blobs { bytes: 450 << 20, dead_bytes: 300 << 20, files: 30 };
+        let files = |room_mib: u64| blobs.files_to_move(room_mib << 20, MOVE_BYTES_MAX, 64 << 20);
+        assert_eq!([63, 64, 255, 512, 600].map(files), [0, 1, 1, 2, 30]);
     }
 }

@@ -220,10 +220,8 @@ fn the_large_values_of_a_cleared_range_are_reclaimed() {
 }
 
 /// An engine with 8 MiB of large values, written in random order, whose reclaimer never finds it idle.
-fn with_busy_reclaimer(test: impl FnOnce(&mut Loaded)) {
-    let mut loaded = Loaded::new(Cf::Default, 100_000, &mut fastrand::Rng::with_seed(4));
-    loaded.engine.flush().unwrap();
-    let (engine, is_done) = (loaded.engine.clone(), AtomicBool::new(false));
+fn with_busy_reclaimer(engine: &RocksEngine, test: impl FnOnce()) {
+    let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Locks stay in memory, so this load leads to no flush and no compaction of values.
         scope.spawn(|| {
@@ -237,7 +235,7 @@ fn with_busy_reclaimer(test: impl FnOnce(&mut Loaded)) {
             }
         });
         engine.reclaim_when_idle(Duration::from_millis(200)).unwrap();
-        let result = std::panic::catch_unwind(AssertUnwindSafe(|| test(&mut loaded)));
+        let result = std::panic::catch_unwind(AssertUnwindSafe(test));
         is_done.store(true, Ordering::Relaxed);
         result.unwrap();
     });
@@ -245,7 +243,9 @@ fn with_busy_reclaimer(test: impl FnOnce(&mut Loaded)) {
 
 #[test]
 fn a_busy_engine_returns_the_space_of_large_values_in_a_deleted_range() {
-    with_busy_reclaimer(|loaded| {
+    let mut loaded = Loaded::new(Cf::Default, 100_000, &mut fastrand::Rng::with_seed(4));
+    loaded.engine.flush().unwrap();
+    with_busy_reclaimer(&loaded.engine.clone(), || {
         loaded.delete(Deletion::Ranges);
         let began = Instant::now();
         while loaded.engine.cf_statistics(Cf::Default).unwrap().blob_bytes > LOAD_BYTES as u64 / 4 {
@@ -253,6 +253,35 @@ fn a_busy_engine_returns_the_space_of_large_values_in_a_deleted_range() {
             std::thread::sleep(INTERVAL);
         }
         loaded.check();
+    });
+}
+
+#[test]
+fn a_busy_engine_returns_the_space_of_dead_values_behind_old_live_values() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
+    let (mut random, mut value) = (fastrand::Rng::with_seed(1), vec![0; 8 << 10]);
+    let mut write_file = |keys: Vec<[u8; 2]>| {
+        let mut batch = WriteBatch::new();
+        for key in keys {
+            random.fill(&mut value);
+            batch.put(Cf::Default, &key, &value);
+        }
+        engine.write(&batch, false).unwrap();
+        engine.flush().unwrap();
+    };
+    (0..40).for_each(|file| write_file(vec![[0, file]]));
+    engine.compact(Cf::Default, KeyRange::ALL);
+    // Each of these files keeps one live value of 32.
+    (100..124).for_each(|file| write_file((0..31).chain([file]).map(|key| [1, key]).collect()));
+    let blob_bytes = || engine.cf_statistics(Cf::Default).unwrap().blob_bytes;
+    let before = blob_bytes();
+    with_busy_reclaimer(&engine, || {
+        let began = Instant::now();
+        while blob_bytes() > before / 2 {
+            assert!(began.elapsed() < Duration::from_secs(120), "{} of {before} bytes stay", blob_bytes());
+            std::thread::sleep(INTERVAL);
+        }
     });
 }
 

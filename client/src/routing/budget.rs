@@ -129,6 +129,11 @@ impl Budget {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
+    /// Returns a budget that ends earlier, and leaves a tenth of the remaining time to the operation's next step.
+    pub(crate) fn with_reserve(&self) -> Self {
+        Budget { deadline: self.deadline - self.remaining() / 10, ..self.clone() }
+    }
+
     /// Returns the timeout of the next request, which doubles after each timeout. Only the deadline caps it, because a
     /// fixed cap could prevent a large response from ever arriving over a slow network.
     pub(crate) fn request_timeout(&self, first: Duration) -> Duration {

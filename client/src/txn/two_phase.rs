@@ -232,7 +232,9 @@ impl Client {
             transaction.commit_ts = CommitTs::Given(self.allocate_ts(&mut budget).await?)
         );
         let own = self.own_timestamp(&transaction, &mut budget).await?;
-        let mut touched = self.prewrite(&transaction, own.as_ref(), &budget).await;
+        // A prewrite that can commit must leave time to determine the outcome, or every timeout would be undetermined.
+        let shortened = own.is_some().then(|| budget.with_reserve());
+        let mut touched = self.prewrite(&transaction, own.as_ref(), shortened.as_ref().unwrap_or(&budget)).await;
         if let Err(error) = touched.outcome {
             if touched.could_decide {
                 return self.determine_outcome(&transaction, touched.keys, error, &mut budget).await;

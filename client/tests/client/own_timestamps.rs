@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nokv_client::{AbortReason, Client, Error, Options, Timestamp, Transaction};
 use nokv_engine::{Cf, WriteBatch};
+use nokv_proto::errorpb;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, LATENCY, State};
@@ -296,6 +297,7 @@ async fn answers_lost_up_to_the_deadline_leave_the_outcome_undetermined() {
         let (cluster, client) = choosing();
         let transaction = writes(&client, keys).await;
         cluster.fail(Fault::always("KvPrewrite", effect).in_region(1));
+        cluster.fail(Fault::always("KvCheckTxnStatus", Effect::Swallow));
         let error = transaction.commit().await.unwrap_err();
         assert!(error.is_undetermined(), "{error}");
         client.drain().await;
@@ -306,6 +308,24 @@ async fn answers_lost_up_to_the_deadline_leave_the_outcome_undetermined() {
         let found = client.batch_get(keys).await.unwrap();
         assert_eq!(found.len(), if committed { keys.len() } else { 0 }, "{keys:?}");
         assert_eq!(cluster.locked(), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_whose_prewrites_time_out_determines_its_outcome_before_the_deadline() {
+    let busy = errorpb::Error { server_is_busy: Some(Default::default()), ..Default::default() };
+    for keys in [&["apple"][..], &["apple", "kiwi"]] {
+        for (effect, commits) in [(Effect::RegionError(Box::new(busy.clone())), false), (Effect::NeverReply, true)] {
+            let (cluster, client) = choosing();
+            let transaction = writes(&client, keys).await;
+            cluster.fail(Fault::always("KvPrewrite", effect).in_region(1));
+            match transaction.commit().await {
+                Ok(_) => assert!(commits, "{keys:?}"),
+                Err(error) => assert!(!commits && matches!(error, Error::Unavailable { .. }), "{keys:?}: {error}"),
+            }
+            client.drain().await;
+            assert_eq!((cluster.committed("apple").is_some(), cluster.locked()), (commits, vec![]), "{keys:?}");
+        }
     }
 }
 

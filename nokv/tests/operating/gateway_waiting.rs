@@ -88,6 +88,24 @@ fn nobody_waits_for_ever_or_takes_what_they_cannot_get() {
 }
 
 #[test]
+fn a_worker_that_leaves_while_the_cluster_hangs_takes_no_element() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    let (mut producer, mut worker) = (gateway.connect(), gateway.connect());
+    producer.expect(&[("RPUSH jobs a b", ":2")]);
+    worker.expect(&[("LLEN jobs", ":2")]);
+    node.signal("STOP");
+    worker.send("BLPOP jobs 0");
+    // A command that is served at once takes its element even if the client has closed its end.
+    std::thread::sleep(Duration::from_millis(500));
+    drop(worker);
+    node.signal("CONT");
+    until("the end of the connection", || producer.ask("INFO clients").contains("connected_clients:1\r\n"));
+    producer.expect(&[("LRANGE jobs 0 -1", "[a b]")]);
+}
+
+#[test]
 fn a_wait_ends_when_its_account_is_deleted() {
     let dir = TempDir::new().unwrap();
     let node = Node::start(dir.path(), &["--http", "127.0.0.1:0"]);

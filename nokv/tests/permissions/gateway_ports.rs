@@ -252,3 +252,55 @@ fn a_transaction_under_contention_needs_no_write_permission_on_what_it_reads() {
         runtime.block_on(committed).unwrap().unwrap();
     }
 }
+
+#[test]
+fn a_connection_ends_if_its_certificate_cannot_log_in_during_an_outage() {
+    let (cluster, _) = cluster_with_users(&[]);
+    let (node, directory) = (cluster.node.as_ref().unwrap(), cluster.certificates.directory());
+    let flags = ["--redis", "127.0.0.1:0", "--certs-dir", &directory, "--timeout", "1"];
+    let gateway = Gateway::with(&node.address, &flags);
+    let bob = Tls::load(cluster.certificates.of_user("bob")).unwrap();
+    node.kill();
+    let replies = talk(Some(&bob), &gateway.redis, &format!("SELECT 3\r\nPING\r\n{REDIS_ENDS}"));
+    assert!(replies.starts_with("-TRYAGAIN") && replies.lines().count() == 1, "{replies}");
+}
+
+#[test]
+fn a_cursor_is_valid_under_another_login_of_its_user() {
+    let (cluster, token) = cluster_with_users(&["--redis", "127.0.0.1:0"]);
+    let redis = cluster.node.as_ref().unwrap().serves("redis");
+    let ann = Tls::load(cluster.certificates.of_user("ann")).unwrap();
+    let first = talk(Some(&ann), &redis, &format!("MSET a 1 b 2 c 3\r\nSCAN 0 COUNT 1\r\n{REDIS_ENDS}"));
+    let cursor = first.lines().nth(3).filter(|cursor| *cursor != "0").unwrap_or_else(|| panic!("{first}"));
+    let next = talk(Some(&ann), &redis, &format!("AUTH {token}\r\nSCAN {cursor}\r\n{REDIS_ENDS}"));
+    assert!(next.starts_with("+OK\r\n*2\r\n"), "{next}");
+}
+
+#[test]
+fn a_connection_that_logged_in_without_its_role_ends_when_the_role_returns() {
+    let (cluster, _) = cluster_with_users(&["--http", "127.0.0.1:0", "--redis", "127.0.0.1:0"]);
+    let node = cluster.node.as_ref().unwrap();
+    let (web, redis) = (node.serves("http"), node.serves("redis"));
+    let [ann, shop] = ["ann", "shop"].map(|user| Tls::load(cluster.certificates.of_user(user)).unwrap());
+    let create = "PUT /accounts/shop HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    assert_eq!(status(&talk(Some(&ann), &web, create)), 201);
+    let is_served = || talk(Some(&shop), &redis, &format!("SET a 1\r\n{REDIS_ENDS}")).starts_with("+OK\r\n");
+    until("the account", is_served);
+    cluster.does("ann", "user revoke shop account:shop");
+    cluster.follow();
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut stream =
+        runtime.block_on(dial(Some(&shop), &redis, Protocol::Http1, || TcpStream::connect(&redis))).unwrap();
+    // The reply, which is empty once the connection has ended.
+    let mut get = || {
+        let mut reply = [0; 1_024];
+        let _ = runtime.block_on(stream.write_all(b"GET a\r\n"));
+        let length = runtime.block_on(stream.read(&mut reply)).unwrap_or(0);
+        String::from_utf8_lossy(&reply[..length]).into_owned()
+    };
+    assert!(get().starts_with("-NOPERM"));
+    cluster.does("ann", "user grant shop account:shop");
+    until("the end of the connection", || get().is_empty());
+    until("a new connection", is_served);
+}

@@ -48,6 +48,11 @@ impl Connection {
             let outcome = self.run_once(calls, &mut group).await;
             let Some(outcome) = outcome.transpose() else { continue };
             let replies = outcome.as_ref().map_or_else(std::slice::from_ref, Vec::as_slice);
+            let is_denied = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("NOPERM "));
+            if replies.iter().any(is_denied) && Box::pin(self.shared.has_gained_account()).await {
+                // The library connects and logs in again.
+                self.ends = true;
+            }
             if !(replies.iter().all(|reply| matches!(reply, Reply::HistoryEnded)) && self.shared.pin.has_ended()) {
                 return outcome;
             }

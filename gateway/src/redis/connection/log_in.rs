@@ -129,6 +129,8 @@ impl Connection {
                 let client = self.home.client_of(&token)?;
                 // No password was wrong: the cluster says what is.
                 let logged_in = Box::pin(self.home.of_token(client, (token.shown(), &name), None)).await;
+                // The command may be a `SELECT`. A library that ignores its failure would go on in database 0.
+                self.ends |= matches!(&logged_in, Err(KvError::Client(error)) if error.is_retryable());
                 self.become_user(logged_in.map_err(shown)?.ok_or_else(wrong)?);
                 Ok(())
             }
@@ -283,6 +285,18 @@ impl Shared {
         };
         let Ok(logged_in) = self.logins.find((token, account.to_owned(), id), make);
         logged_in
+    }
+
+    /// True if the user logged in while its account was forbidden to it, and a new login would select that account.
+    pub(super) async fn has_gained_account(&self) -> bool {
+        let is_shared = |login: &&Login| login.id == AccountId::NONE && login.user.as_ref() == Some(&login.account);
+        let Some(login) = self.login.as_ref().filter(is_shared) else { return false };
+        if login.seen.lock().is_some_and(|seen| seen.elapsed() < WAITS.trusted) {
+            return false;
+        }
+        let has_gained = matches!(find_own(self.gateway.client(), &login.account).await, Ok(Some(_)));
+        *login.seen.lock() = (!has_gained).then(Instant::now);
+        has_gained
     }
 
     /// Refuses what is asked in the name of an account that is gone.

@@ -119,7 +119,9 @@ impl Shared {
     /// The same for those who have logged in.
     pub(crate) fn of_login(home: &Self, gateway: Gateway, login: Login, account: AccountId) -> Self {
         let (databases, sessions) = (Databases::of_account(account), home.sessions.clone());
-        Self { databases, sessions, began: home.began, login: Some(login), ..Self::new(gateway) }
+        // The connections of one pool may have different logins, because an idle login is forgotten.
+        let cursors = home.cursors.clone();
+        Self { databases, sessions, cursors, began: home.began, login: Some(login), ..Self::new(gateway) }
     }
 }
 

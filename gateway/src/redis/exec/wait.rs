@@ -1,5 +1,6 @@
 //! Waiting for an element: the connection runs the command again whenever there may be one. An element is taken only
-//! while the other side is there to get it, so it is watched meanwhile.
+//! while the other side is there to get it, so it is watched meanwhile. A write cannot be called back, so each
+//! attempt begins with a read, which is what waits for a cluster that is failing over.
 //!
 //! The login is checked again before each look, because a wait can outlast an account or the time without access
 //! control.
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -33,6 +35,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// The same for a connection behind others, which is woken when its turn comes. It looks only because those before it
 /// may be unable to take an element, when another of their keys holds the wrong type.
 const QUEUED_PAUSE: Duration = Duration::from_secs(2);
+/// A client that closes its end within this time of a command still gets the element, as it would from Redis.
+const AT_ONCE: Duration = Duration::from_millis(100);
 /// What the other side may send ahead while it waits.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 
@@ -46,12 +50,10 @@ impl Connection {
         stopped: &mut watch::Receiver<bool>,
     ) -> io::Result<Option<Reply>> {
         self.session.show(call.command.name);
-        let (until, first) = (call.deadline(), self.run_single(&mut call, Group::Pipeline).await);
-        if !is_nothing(&first) {
-            return Ok(Some(first));
-        }
+        let (until, first) = (call.deadline(), self.bind_and_run(&mut call, socket, input).await);
+        let Some(first) = first.as_ref().filter(|reply| is_nothing(reply)) else { return Ok(first) };
         // Whether the login is checked and `call` has its database, in the history of `self.shared`.
-        let mut is_bound = !is_unserved(&first);
+        let mut is_bound = !is_unserved(first);
         if !is_bound && until.is_some_and(|until| until <= Instant::now()) {
             return Ok(Some(Reply::NilArray));
         }
@@ -63,14 +65,14 @@ impl Connection {
                     return Ok(Some(refused));
                 }
                 let reply = if !is_bound || self.shared.pin.has_ended() {
-                    let reply = self.run_single(&mut call, Group::Pipeline).await;
-                    is_bound = !is_unserved(&reply);
+                    let reply = self.bind_and_run(&mut call, socket, input).await;
+                    is_bound = reply.as_ref().is_some_and(|reply| !is_unserved(reply));
                     if is_bound {
                         waiter = self.shared.enqueue(&call);
                     }
                     reply
                 } else if let Err(refused) = self.shared.check_login().await {
-                    refused
+                    Some(refused)
                 } else if call.database == self.shared.databases.absent() {
                     match self.shared.databases.find(self.shared.gateway.client(), call.selected).await {
                         // One at a time, so that they keep their order.
@@ -79,14 +81,14 @@ impl Connection {
                             (waiter, looked) = (self.shared.enqueue(&call), Instant::now());
                             continue;
                         }
-                        Ok(_) => Reply::NilArray,
-                        Err(error) => self.shared.failed(&error),
+                        Ok(_) => Some(Reply::NilArray),
+                        Err(error) => Some(self.shared.failed(&error)),
                     }
                 } else {
-                    self.shared.look(&call).await
+                    self.shared.look(&call, || has_left(socket, input)).await
                 };
-                if !is_nothing(&reply) {
-                    return Ok(Some(reply));
+                if !reply.as_ref().is_some_and(is_nothing) {
+                    return Ok(reply);
                 }
                 looked = Instant::now();
             }
@@ -107,6 +109,32 @@ impl Connection {
             }
         }
     }
+
+    /// Finds the database of `call`, and runs the command once its keys can be read. `None` if the client has left.
+    async fn bind_and_run(&mut self, call: &mut Call, socket: &mut Stream, input: &mut Input) -> Option<Reply> {
+        let began = Instant::now();
+        if let Some(mut look) = call.look() {
+            let reply = self.run_single(&mut look, Group::Pipeline).await;
+            if is_unserved(&reply) {
+                return Some(reply);
+            }
+        }
+        if began.elapsed() >= AT_ONCE && has_left(socket, input) {
+            return None;
+        }
+        Some(self.run_single(call, Group::Pipeline).await)
+    }
+}
+
+/// True if the end of the stream has arrived.
+fn has_left(socket: &mut Stream, input: &mut Input) -> bool {
+    while input.unread_bytes() < AHEAD_BYTES_MAX {
+        match tokio::task::unconstrained(input.receive(socket)).now_or_never() {
+            Some(Ok(1..)) => {}
+            received => return received.is_some(),
+        }
+    }
+    false
 }
 
 /// True if the command has taken no element, and may find one later.
@@ -130,6 +158,18 @@ impl Call {
         Instant::now().checked_add(waits_for(self.command.name, &self.args).unwrap_or_default()?)
     }
 
+    /// The read that returns 0 if there is nothing at the sources. `None` if the arguments name no key.
+    fn look(&self) -> Option<Call> {
+        let (name, sources) = (if self.is_move() { "llen" } else { "exists" }, self.sources());
+        let command = by_name(name).filter(|_| !sources.is_empty())?;
+        let keys = sources.into_iter().map(|key| key.name);
+        Some(Call {
+            command,
+            args: std::iter::once(Bytes::from_static(name.as_bytes())).chain(keys).collect(),
+            ..*self
+        })
+    }
+
     fn is_move(&self) -> bool {
         matches!(self.command.name, "blmove" | "brpoplpush")
     }
@@ -147,22 +187,25 @@ impl Shared {
         Waiter::new(self, keys, call.command.name.starts_with("bz"))
     }
 
-    /// Runs a command that waits, if there is anything at its keys: a look costs less than what may write.
-    async fn look(self: &Arc<Self>, call: &Call) -> Reply {
-        let look = if call.is_move() { "llen" } else { "exists" };
-        let Some(command) = by_name(look) else { return Reply::NilArray };
-        let keys = call.sources().into_iter().map(|key| key.name);
-        let args = std::iter::once(Bytes::from_static(look.as_bytes())).chain(keys).collect();
-        let (reply, is_there) = match self.run_one_call(Call { command, args, ..*call }).await {
-            Reply::Integer(0) => return Reply::NilArray,
-            Reply::Integer(_) => (self.run_one_call(call.clone()).await, true),
+    /// Runs a command that waits, if there is anything at its keys: a look costs less than what may write. `None` if
+    /// the client has left by then.
+    async fn look(self: &Arc<Self>, call: &Call, has_left: impl FnOnce() -> bool) -> Option<Reply> {
+        let Some(look) = call.look() else { return Some(Reply::NilArray) };
+        let (reply, is_there) = match self.run_one_call(look).await {
+            Reply::Integer(0) => return Some(Reply::NilArray),
+            Reply::Integer(_) => {
+                if has_left() {
+                    return None;
+                }
+                (self.run_one_call(call.clone()).await, true)
+            }
             refused => (refused, false),
         };
-        match &reply {
+        Some(match &reply {
             // What holds something else may hold elements later; but an element that has nowhere to go is an error.
             Reply::Error(text) if text.starts_with("WRONGTYPE") && !(is_there && call.is_move()) => Reply::NilArray,
             _ => reply,
-        }
+        })
     }
 
     async fn run_one_call(self: &Arc<Self>, call: Call) -> Reply {

@@ -246,6 +246,7 @@ fn damage_that_a_verification_finds_is_a_problem_and_no_backup_builds_on_it() {
     fs::remove_dir_all(log.join("data")).unwrap();
     fails(&node, "backup verify", "backup file log/").unwrap();
     fails(&node, "cluster status", "backup file log/").unwrap();
+    fails(&node, "restore --prefix k --as copy --to latest", "`nokv backup list`").unwrap();
 
     does(&node, "backup log stop");
     fs::remove_dir_all(dir.path().join(format!("one/backups/{}/data", next["id"]))).unwrap();

@@ -2,7 +2,7 @@
 //! mistakes with locations, keys, retention periods and clocks that must not cost data.
 
 use std::fs::{self, File, OpenOptions};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -84,6 +84,73 @@ fn a_copy_of_a_running_location_restores_the_newest_data_once_it_is_enabled() {
     let second = start(&dir, "second", &[]);
     notes(&second, &format!("restore {copy}"));
     assert_eq!(keys(&second), ["a", "b"]);
+}
+
+#[test]
+fn a_copy_that_replaces_its_location_restores_the_newest_data_after_a_take_over() {
+    let (dir, path) = site();
+    let (first, copy) = (start(&dir, "first", &[]), format!("{path}-copy"));
+    put(&first, "a");
+    does(&first, &enable(&path));
+    until("a copy", || Command::new("cp").args(["-rT", &path, &copy]).status().unwrap().success());
+    until_logged(&first, put(&first, "b"));
+    does(&first, "backup log stop");
+    fs::rename(&path, dir.path().join("former")).unwrap();
+    fs::rename(&copy, &path).unwrap();
+    does(&first, &format!("{} --take-over", enable(&path)));
+    drop(first);
+
+    let second = start(&dir, "second", &[]);
+    notes(&second, &format!("restore {path}"));
+    assert_eq!(keys(&second), ["a", "b"]);
+}
+
+/// Starts a node that cannot write to a read-only directory, even if the test runs as root.
+fn start_unprivileged(dir: &TempDir) -> Node {
+    if dir.path().metadata().unwrap().uid() != 0 {
+        return start(dir, "data", &[]);
+    }
+    let (serve, mut command) = (Node::command(&dir.path().join("data"), &[]), Command::new("setpriv"));
+    command.args(["--bounding-set=-dac_override", "--inh-caps=-dac_override"]).arg(serve.get_program());
+    let node = Node::spawn(command.args(serve.get_args()).env("NOKV_ADDR", ""));
+    does(&node, "backup schedule show");
+    node
+}
+
+fn set_mode(path: impl AsRef<Path>, mode: u32) {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+}
+
+#[test]
+fn an_unwritable_location_does_not_stop_the_log_and_a_stopped_log_is_a_problem() {
+    let (dir, path) = site();
+    let (node, new) = (start_unprivileged(&dir), format!("{path}-new"));
+    does(&node, &enable(&path));
+    fs::create_dir(&new).unwrap();
+    set_mode(&new, 0o555);
+    for line in [format!("{} --dry-run", enable(&new)), enable(&new)] {
+        let (code, _, error) = node.run(&words(&line));
+        assert!(code == 1 && error.contains("probe-"), "{line}: {code}: {error}");
+    }
+    assert_eq!(node.json(&words("backup status"))["log_state"], "running");
+    does(&node, "backup log stop");
+    let (code, status, _) = node.run(&words("cluster status"));
+    assert!(code == 1 && status.contains("the log backup is stopped"), "{status}");
+}
+
+#[test]
+fn enable_shortens_the_retention_even_if_the_log_cannot_start() {
+    let (dir, path) = site();
+    let (node, shorter) = (start_unprivileged(&dir), enable(&path).replace("--keep 7d", "--keep 1d"));
+    does(&node, &enable(&path));
+    does(&node, "backup log stop");
+    let markers = fs::read_dir(format!("{path}/log")).unwrap().next().unwrap().unwrap().path().join("markers");
+    set_mode(&markers, 0o555);
+    let (code, _, error) = node.run(&words(&shorter));
+    set_mode(&markers, 0o755);
+    assert!(code == 3 && error.contains("--keep is changed"), "{code}: {error}");
+    assert_eq!(does(&node, "backup schedule show")["schedule"]["keep_s"], 86_400);
+    does(&node, &shorter);
 }
 
 #[test]

@@ -229,7 +229,7 @@ impl<E: Engine> Owner<'_, E> {
     }
 
     /// Asks every store for a new file. An old one would also be in a copy of the location.
-    async fn check_stores(&self) -> Result<()> {
+    pub(super) async fn check_stores(&self) -> Result<()> {
         let probe = format!("probe-{}", self.placement.draw());
         self.storage.write(&probe, &[]).await?;
         let checked = self.ask_stores(&probe).await;

@@ -17,8 +17,6 @@ use super::{BackupError, BackupService, Coordinator, clock_lead_ms};
 use crate::doctor::words::duration;
 use crate::placement::Placement;
 
-const ENABLE: &str = "run `nokv backup enable`";
-
 /// What placement's records say.
 fn recorded_status(state: &State, now_ms: u64) -> BackupStatus {
     let (schedule, log) = (state.backup_schedule().cloned(), state.log_backup());
@@ -26,12 +24,8 @@ fn recorded_status(state: &State, now_ms: u64) -> BackupStatus {
     let location = schedule.as_ref().map(|it| it.location.clone()).or(running).unwrap_or_default();
     let mut problems = state.job_problems(now_ms);
     problems.retain(|problem| matches!(problem.check.as_str(), "backups" | "log-backup"));
-    match &schedule {
-        None => problems.push(Problem::failure("backups", "no backups are scheduled", ENABLE)),
-        Some(it) if it.is_policy && log.as_ref().is_none_or(|task| task.stopped && task.failure.is_empty()) => {
-            problems.push(Problem::failure("log-backup", "the log backup is stopped", ENABLE));
-        }
-        Some(_) => {}
+    if schedule.is_none() {
+        problems.push(Problem::failure("backups", "no backups are scheduled", "run `nokv backup enable`"));
     }
     BackupStatus { location, schedule, log, problems, ..BackupStatus::default() }
 }
@@ -60,7 +54,14 @@ impl<E: Engine> BackupService<E> {
             }
         }
         coordinator.storage.newest(&|_| true).await?;
-        self.owner(coordinator)?.check(take_over, schedule.is_policy).await
+        let owner = self.owner(coordinator)?;
+        let history = owner.check(take_over, schedule.is_policy).await?;
+        // The log that is running elsewhere is about to be stopped, so its successor must be able to start.
+        let log = owner.placement.log_backup()?;
+        if schedule.is_policy && log.is_some_and(|task| !task.stopped && task.target != coordinator.location) {
+            owner.check_stores().await?;
+        }
+        Ok(history)
     }
 
     async fn preview(&self, schedule: &BackupSchedule, take_over: bool) -> Result<BackupSchedulePreview> {

@@ -53,7 +53,17 @@ pub(super) async fn enable(args: &EnableArgs) -> Result<Answer, Failure> {
         return Err(failure.with_advice("check --keep, and add --yes to delete them"));
     }
     let at = LocationArgs { location: checked.location, cluster: cluster.clone() };
-    let log_start = owner.run(&at, Box::pin(log::ensure_running(at.clone(), *flush_interval, *owner))).await?;
+    // In a full location, the log can start only after a shorter retention has freed space.
+    let is_shortened = |old: BackupSchedule| old.location == at.location && old.keep_s > args.keep.as_secs();
+    let is_shortened = schedule::get(cluster).await?.schedule.is_some_and(is_shortened);
+    if is_shortened {
+        schedule::set(cluster, &request).await?;
+    }
+    let log_start = owner.run(&at, Box::pin(log::ensure_running(at.clone(), *flush_interval, *owner))).await;
+    let log_start = log_start.map_err(|failure| match is_shortened {
+        true => failure.after_change("--keep is changed, but the log backup may be stopped; repeat the command"),
+        false => failure,
+    })?;
     let set = schedule::set(cluster, &request).await;
     let set =
         set.map_err(|it| it.after_change("the log backup is running, but the schedule is not; repeat the command"))?;

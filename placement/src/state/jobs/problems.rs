@@ -30,7 +30,15 @@ pub fn recent_ms(interval_ms: u64) -> u64 {
 impl State {
     /// The problems of all jobs. The records of replication and recovery are judged elsewhere.
     pub fn job_problems(&self, now_ms: u64) -> Vec<Problem> {
-        self.jobs().filter_map(|job| self.job_problem(job, now_ms)).collect()
+        self.jobs().filter_map(|job| self.job_problem(job, now_ms)).chain(self.stopped_log()).collect()
+    }
+
+    /// `nokv backup enable` promises a log backup. A log that has failed is the problem of its job.
+    fn stopped_log(&self) -> Option<Problem> {
+        let is_needed = self.backup_schedule()?.is_policy && self.replication.role() != Role::Standby;
+        let is_stopped = self.log_backup().is_none_or(|task| task.stopped && task.failure.is_empty());
+        (is_needed && is_stopped)
+            .then(|| Problem::failure("log-backup", "the log backup is stopped", "run `nokv backup enable`"))
     }
 
     /// The problem of one job.

@@ -68,7 +68,7 @@ impl<E: Engine> FeedStateService<E> {
         // A stopped log is continued without a gap if its changes are still there, also after its files were moved.
         if let Some(stopped) = previous.filter(|it| asked.start_ts == 0 && it.checkpoint >= safe_point) {
             // A copy that was made while the log was running lacks the last segments.
-            let found = if stopped.target == target {
+            let found = if stopped.target == target && !take_over {
                 storage.check_log_task(history, stopped.id).await
             } else {
                 storage.check_log_checkpoint(history, stopped.id, stopped.checkpoint).await

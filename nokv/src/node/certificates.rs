@@ -27,6 +27,7 @@ const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(86_400);
 pub(super) fn check_address(options: &NodeOptions, bound: SocketAddr, log: &Logger) {
     let Some(tls) = &options.tls else { return };
     let address = advertise::addresses(options, bound, None).address;
+    tls.advertise(&address);
     if !tls.is_for(&address) {
         warn!(log, "the node certificate does not include the advertised address, so clients and other nodes cannot \
                     connect; create a new one with `nokv cert create-node`"; "address" => address);

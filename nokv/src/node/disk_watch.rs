@@ -2,9 +2,13 @@
 //! stores hear of it: what is left is for deleting, for ending what was begun, and for a restart.
 //!
 //! RocksDB waits by itself for space where a compaction has found none, and lets its writers wait meanwhile, without an
-//! end. A node that stands so would go on leading and answer nobody: it stops instead.
+//! end. A node that stands so would go on leading and answer nobody: it stops instead. So does a
+//! node whose directory was deleted or replaced: its writes would go into files that no restart finds.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nokv_engine::{RocksEngine, RocksStatistics};
@@ -34,6 +38,14 @@ fn room_to_shrink(free_bytes: u64, reserve_bytes: u64) -> u64 {
     free_bytes.saturating_sub((reserve_bytes / 2).min(RESERVE_BYTES_MIN))
 }
 
+/// False if `path` certainly no longer names the open directory.
+fn is_at(open: &File, path: &Path) -> bool {
+    match (open.metadata(), path.metadata()) {
+        (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
+        (_, named) => !named.is_err_and(|error| error.kind() == ErrorKind::NotFound),
+    }
+}
+
 /// What is looked at, and what was seen.
 #[derive(Debug)]
 pub(super) struct DiskWatch {
@@ -51,7 +63,11 @@ impl DiskWatch {
 
     /// Looks until the task is given up.
     pub(super) async fn run(mut self, raftstore: Raftstore<RocksEngine>, on_fatal: OnFatal, log: Logger) {
+        let directory = File::open(&self.workdir);
         loop {
+            if directory.as_ref().is_ok_and(|open| !is_at(open, &self.workdir)) {
+                return on_fatal(&format!("the data directory {} was deleted or moved", self.workdir.display()));
+            }
             let (disk_bytes, free_bytes) = disk_space(&self.workdir);
             let reserve_bytes = self.reserve_bytes.unwrap_or_else(|| default_reserve(disk_bytes));
             raftstore.note_room(room_to_shrink(free_bytes, reserve_bytes));

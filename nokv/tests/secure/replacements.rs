@@ -26,6 +26,17 @@ async fn reload(node: &Node, outcome: &str) {
     sleep(PAUSE).await;
 }
 
+#[test]
+fn a_certificate_for_another_address_is_not_loaded() {
+    let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());
+    let directory = certificates.directory();
+    let node = Node::start(data.path(), &["--certs-dir", &directory]);
+    certificates.cert(&["create-node", "other.invalid", "--overwrite"]);
+    node.signal("HUP");
+    node.logs("does not include the advertised address");
+    node.does(&["put", "apple", "red", "--certs-dir", &directory, "--user", "ann"]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_replaced_twenty_times_and_no_operation_fails() {
     let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());

@@ -106,6 +106,8 @@ pub(super) struct Shared {
     held_off: AtomicU64,
     /// Who hears of connections that were turned away.
     listener: OnceLock<TurnedAway>,
+    /// The address that others dial, if it is known.
+    advertised: OnceLock<String>,
     plain_addresses: PlainAddresses,
     open: OpenConnections,
     /// Whether a task looks after them: see `revoked_servers.rs`.
@@ -166,6 +168,7 @@ impl Tls {
             failures: Failures::default(),
             held_off: AtomicU64::new(0),
             listener: OnceLock::new(),
+            advertised: OnceLock::new(),
             open: OpenConnections::default(),
             is_watched: AtomicBool::new(false),
         };
@@ -249,6 +252,12 @@ impl Tls {
         Stream::new_encrypted(stream, peer)
     }
 
+    /// Makes [`Tls::reload`] keep a certificate that is valid for `address` rather than take one that is not.
+    #[doc(hidden)]
+    pub fn advertise(&self, address: &str) {
+        self.shared.advertised.get_or_init(|| address.to_owned());
+    }
+
     /// Reads the files again if one has changed since, or if `anyway`; true if there are new certificates now. Files
     /// that are of no use are tried again each time; the reason is returned when it is a new one.
     ///
@@ -264,6 +273,14 @@ impl Tls {
         let refusal = match load(&self.shared.files, &self.shared.options) {
             Ok(loaded) if self.is_node(&self.own_name()) && !self.is_node(&loaded.own_name) => {
                 TlsError::unusable(&self.shared.files.cert, "it is not a node certificate, but the previous one was")
+            }
+            Ok(loaded)
+                if let Some(address) = self.shared.advertised.get()
+                    && self.shared.current.load().is_for(address)
+                    && !loaded.is_for(address) =>
+            {
+                let text = format!("it does not include the advertised address {address}, but the previous one did");
+                TlsError::unusable(&self.shared.files.cert, text)
             }
             // Only in servers: a client does not report a refusal, and would keep an expiring certificate unnoticed.
             Ok(loaded) if self.looks_after_connections() && self.shared.current.load().is_undone_by(&loaded) => {

@@ -44,6 +44,21 @@ impl OpenConnections {
     }
 }
 
+impl Loaded {
+    /// See [`Tls::is_for`].
+    pub(super) fn is_for(&self, address: &str) -> bool {
+        let Some((name, own)) = server_name(address).ok().zip(self.own.as_deref()) else { return false };
+        let dialled = Shown { certificates: own.certificates.clone(), expires: own.expires, dialled: Some(name) };
+        let verified = verify(&dialled, self, UnixTime::now());
+        !matches!(
+            verified,
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }
+            ))
+        )
+    }
+}
+
 impl Tls {
     /// Open connections that others have made, by port and by whether they are encrypted.
     #[must_use]
@@ -66,16 +81,7 @@ impl Tls {
     /// Whether the own certificate names `address` (`host:port`): those who dial it accept no other.
     #[must_use]
     pub fn is_for(&self, address: &str) -> bool {
-        let loaded = self.now();
-        let Some((name, own)) = server_name(address).ok().zip(loaded.own.as_deref()) else { return false };
-        let dialled = Shown { certificates: own.certificates.clone(), expires: own.expires, dialled: Some(name) };
-        let verified = verify(&dialled, &loaded, UnixTime::now());
-        !matches!(
-            verified,
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }
-            ))
-        )
+        self.now().is_for(address)
     }
 
     /// Ends the connections of which a certificate, of either end, would not be accepted now. Those that have not

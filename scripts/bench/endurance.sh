@@ -11,7 +11,8 @@ fi
 usage() {
   cat <<END_OF_USAGE
 Usage: scripts/bench/endurance.sh [--records N] [--seconds N] [--cold-seconds N] [--window N] [--systems NAME,…]
-                                  [--baseline FILE] [--memory-limit MIB] [--node-flags 'FLAG …'] [--out DIR]
+                                  [--baseline FILE] [--regions N] [--memory-limit MIB] [--node-flags 'FLAG …']
+                                  [--out DIR]
 Phases: insert all records; half reads and half updates; reads while the page cache is evicted (not for etcd).
   --records N           number of records of 1,000 bytes, at least 64 (default: 1000000)
   --seconds N           duration of the reads and updates (default: 90)
@@ -19,6 +20,7 @@ Phases: insert all records; half reads and half updates; reads while the page ca
   --window N            seconds for each point of the plot (default: 5)
   --systems NAME,…      which of nokv, baseline and etcd to run, in the order given (default: all available)
   --baseline FILE       an earlier build of nokv
+  --regions N           number of regions into which NoKV's keys are split before the inserts (default: 1)
   --memory-limit MIB    memory limit of each NoKV node; etcd has none (default: 1024)
   --node-flags 'FLAG …' further flags of nokv serve, for both builds
   --out DIR             output directory, new or empty; it also holds the nodes' data during the run
@@ -30,20 +32,22 @@ END_OF_USAGE
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 RECORDS=1000000 MIXED_SECONDS=90 COLD_SECONDS="" WINDOW=5 SYSTEMS="" BASELINE="" MEMORY_MIB=1024 FLAGS="" WORKDIR=""
+REGIONS=1
 # shellcheck source=scripts/lib/scenario.sh
 source "$ROOT/scripts/lib/scenario.sh"
 scenario_arguments --records RECORDS --seconds MIXED_SECONDS --cold-seconds COLD_SECONDS --window WINDOW \
-  --systems SYSTEMS --baseline BASELINE --memory-limit MEMORY_MIB --node-flags FLAGS --out WORKDIR -- "$@"
+  --systems SYSTEMS --baseline BASELINE --regions REGIONS --memory-limit MEMORY_MIB --node-flags FLAGS \
+  --out WORKDIR -- "$@"
 COLD_SECONDS=${COLD_SECONDS:-$MIXED_SECONDS} SYSTEMS=${SYSTEMS:-nokv,${BASELINE:+baseline,}etcd}
-[[ $RECORDS,$MIXED_SECONDS,$COLD_SECONDS,$WINDOW,$MEMORY_MIB, =~ ^([1-9][0-9]*,){5}$ ]] ||
-  scenario_refuse "--records, --seconds, --cold-seconds, --window and --memory-limit must be positive numbers"
+[[ $RECORDS,$MIXED_SECONDS,$COLD_SECONDS,$WINDOW,$REGIONS,$MEMORY_MIB, =~ ^([1-9][0-9]*,){6}$ ]] ||
+  scenario_refuse "--records, --seconds, --cold-seconds, --window, --regions and --memory-limit must be positive"
 ((RECORDS >= 64)) || scenario_refuse "--records must be at least 64, one for each thread of go-ycsb"
 [[ $SYSTEMS, =~ ^((nokv|baseline|etcd),)+$ && -z $(tr , '\n' <<<"$SYSTEMS" | sort | uniq -d) ]] ||
   scenario_refuse "--systems takes nokv, baseline and etcd, each at most once"
 [[ $SYSTEMS != *baseline* || -n $BASELINE ]] || scenario_refuse "the system baseline needs --baseline FILE"
 [[ -z $BASELINE || (-f $BASELINE && -x $BASELINE) ]] || scenario_refuse "--baseline: $BASELINE is not a program"
 read -ra SERVE_FLAGS <<<"--memory-limit $MEMORY_MIB $FLAGS"
-readonly ROOT RECORDS MIXED_SECONDS COLD_SECONDS WINDOW SYSTEMS SERVE_FLAGS
+readonly ROOT RECORDS MIXED_SECONDS COLD_SECONDS WINDOW REGIONS SYSTEMS SERVE_FLAGS
 # With its default quota of 2 GiB, etcd would reject writes. It keeps old versions for ten minutes.
 readonly ETCD_FLAGS=(--quota-backend-bytes $(((8 << 30) + 4096 * RECORDS)) --auto-compaction-retention 10m
   --log-level error)
@@ -88,6 +92,7 @@ measure_system() {
     servers_etcd "$1" "${PROGRAM[$1]}" 0 leader "${ETCD_FLAGS[@]}"
   else
     servers_nokv "$1" "${PROGRAM[$1]}" 0 "${SERVE_FLAGS[@]}"
+    servers_split_for_ycsb "$1" "${PROGRAM[$1]}" "$REGIONS"
   fi
   servers_settle
   measure_phase "$1" "$driver" insert 0
@@ -107,7 +112,7 @@ finish() {
   if [[ -s $WORKDIR/phases.jsonl ]]; then
     say "report"
     python3 -B "$NODES_LIB/bench_endurance_report.py" "$WORKDIR" \
-      "$RECORDS records; windows of $WINDOW s; $(nproc) cores; NoKV's flags: ${SERVE_FLAGS[*]}"
+      "$RECORDS records; initial regions: $REGIONS; windows of $WINDOW s; $(nproc) cores; flags: ${SERVE_FLAGS[*]}"
   fi
   ((status == 0)) || nodes_say "endurance: did not finish (status $status); partial results and logs: $WORKDIR"
   exit "$status"

@@ -312,14 +312,10 @@ declare -rA YCSB_DRIVER=([ours]=tikv [other]=etcd)
 
 # row_ycsb WORKLOAD
 row_ycsb() {
-  local side region starts=()
+  local side
   AGAINST="$ETCD_NAME, go-ycsb"
   servers_nokv ours "$NOKV" 0 "${SERVERS_FIXED_REGIONS[@]}"
-  # Its keys end with a hash of up to 19 digits, which is below 9.22e18.
-  for ((region = 1; region < REGIONS; region++)); do
-    starts+=("usertable:user$((100000 + 822000 * region / REGIONS))")
-  done
-  ((REGIONS == 1)) || servers_split ours "$NOKV" "${starts[@]}"
+  servers_split_for_ycsb ours "$NOKV" "$REGIONS"
   servers_etcd other "$ETCD_DIR/etcd" 0 "$ETCD_ASKED"
   for side in ours other; do
     [[ $1 == insert ]] ||

@@ -75,6 +75,15 @@ servers_split() {
   "$2" region split --addr "${SERVER_ADDRESS[$1]}" "$region" "${@:3}" >"$WORKDIR/logs/$1.split"
 }
 
+# servers_split_for_ycsb NAME BINARY REGIONS: go-ycsb's keys end with a hash of up to 19 digits, which is below 9.22e18.
+servers_split_for_ycsb() {
+  local region starts=()
+  for ((region = 1; region < $3; region++)); do
+    starts+=("usertable:user$((100000 + 822000 * region / $3))")
+  done
+  (($3 == 1)) || servers_split "$1" "$2" "${starts[@]}"
+}
+
 # servers_spaces NAME BINARY: creates the spaces "plain" and "hashed", and waits until the second has three leaders.
 servers_spaces() {
   "$2" space create plain --addr "${SERVER_ADDRESS[$1]}" >/dev/null

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of three nodes under load, as docs/upgrades.md describes: node by node, back, up again, finish.
+# Upgrades three nodes with 100 regions under load, as docs/upgrades.md describes: node by node, back, up again, finish.
 # The load is transactions with a ledger, raw writes by both binaries, and region splits. Exits with 0 only if every
 # acknowledged write is there, no operation failed except during a leader change, the old binary is then refused, and
 # a backup schedule, a log backup, a standby and an unfinished restore of the old release all go on. A gateway
@@ -61,13 +61,11 @@ write_raw_keys() {
   done
 }
 
-# Splits the last region, at a higher key in each step.
-split_region() {
-  local region
-  # The listing fails while a leader is being transferred.
-  eventually "$NEW" regions "${FIND[@]}" --json
-  region=$(jq '.[-1].id' "$WORKDIR/answer")
-  "$NEW" region split "$region" "key-$PART" "${FIND[@]}" >/dev/null
+# split_at KEY…: the keys are in one region.
+split_at() {
+  # The lookup fails while a leader is being transferred.
+  eventually "$NEW" locate "$1" "${FIND[@]}" --json
+  "$NEW" region split "$(number region_id <"$WORKDIR/answer")" "$@" "${FIND[@]}" >/dev/null
 }
 
 # under_load COMMAND…: runs it during the next part of the load.
@@ -82,7 +80,7 @@ under_load() {
   done
   "$@"
   nodes_wait_leaders 60 >/dev/null
-  split_region
+  split_at "key-$PART"
   wait "$LOAD_PID"
   PART=$((PART + 1)) LOAD_PID=""
   jobs_check
@@ -187,6 +185,7 @@ nodes_start_all >/dev/null
 finish_upgrade
 NOKV=$NEW
 mkdir -p "$WORKDIR/backups"
+split_at key-{100..991..9}
 jobs_begin
 clients_begin
 write_raw_keys 9>&- &

@@ -34,7 +34,7 @@
 //! | Commit a list of [`Mutation`]s | [`Client::mutate_with`] |
 //! | Read a range | [`Client::scan_forward`], [`Client::scan_reverse`], [`Client::scan_stream`] |
 //! | Read at one timestamp | [`Client::snapshot`] |
-//! | Let entries expire | [`Client::space`], [`Space::set_with_ttl`]; [`SpaceTransaction::insert_with_ttl`] for a lock |
+//! | Let entries expire | [`Client::space`], [`Space::set_with_ttl`]; [`SpaceTransaction::insert_with_ttl`] (a lock) |
 //! | Follow changes | [`Client::changes`] |
 //! | Use raw keys | [`Client::raw_get`], [`Client::raw_batch_put`], [`Client::raw_compare_and_swap`] |
 //! | Handle a failure | [`Error`] |

@@ -15,6 +15,7 @@ mod members;
 mod slow_leader;
 
 use std::collections::BTreeSet;
+use std::error::Error as _;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -347,7 +348,10 @@ impl PlacementLink {
     #[must_use]
     pub fn rejection(status: &Status) -> Option<String> {
         match status.code() {
-            Code::PermissionDenied | Code::Unauthenticated => Some(errors::of_status(status)),
+            // A status with a source was not sent by the server. It stands for a failure of the connection.
+            Code::PermissionDenied | Code::Unauthenticated if status.source().is_none() => {
+                Some(errors::of_status(status))
+            }
             Code::FailedPrecondition if errors::code_of(status.message()) == Some(ErrorCode::ClusterMismatch) => {
                 Some(status.message().to_owned())
             }

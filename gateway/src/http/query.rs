@@ -78,6 +78,8 @@ mod tests {
     fn an_empty_member_is_none_and_a_wrong_one_an_error() {
         let query = Query::parse(Some("prefix=a%2Fb+c&limit=7&reverse&keys_only=")).unwrap();
         assert_eq!(query.bytes("prefix").unwrap(), "a/b c");
+        let python = Query::parse(Some("reverse=True&keys_only=False")).unwrap();
+        assert_eq!((python.flag("reverse").unwrap(), python.flag("keys_only").unwrap()), (true, false));
         assert_eq!((query.flag("reverse").unwrap(), query.flag("keys_only").unwrap()), (true, false));
         assert_eq!(query.number("limit", 1..=10).unwrap(), Some(7));
         assert!(query.number("limit", 1..=5).is_err());

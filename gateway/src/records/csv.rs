@@ -69,6 +69,9 @@ impl CsvReader {
                     let advice = format!("load the export by itself, without {}", options.named("columns"));
                     return Err(format!("the row is the header of a CSV export; {advice}").into());
                 }
+                Some(header) if begins_with_mark(&row, &rows.are_quoted) && !header.is_repeated_by(&row) => {
+                    return Err("the row begins with a byte-order mark; load concatenated files one by one".into());
+                }
                 Some(header) => {
                     header.check_quotes(&row, rows.delimiter, options)?;
                     let with_line = |doubt| format!("line {}: {doubt}", text.position.line);
@@ -123,6 +126,11 @@ impl CsvReader {
         self.rows = Some(Rows::new(delimiter, options));
         Ok(())
     }
+}
+
+/// True if the row is the beginning of another file. The mark would become a part of the first cell.
+fn begins_with_mark(row: &[String], are_quoted: &[bool]) -> bool {
+    row.first().is_some_and(|cell| cell.starts_with('\u{feff}')) && are_quoted.first() != Some(&true)
 }
 
 /// Reads Excel's first line `sep=;`, if it is there, and returns its delimiter.

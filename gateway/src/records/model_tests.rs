@@ -85,7 +85,8 @@ impl Model {
             }
             let quoted = |cell: &String| {
                 let has_line_break = cell.contains(['\r', '\n']) && self.bug != Bug::LineBreaksUnquoted;
-                let is_quoted = quotes_all || cell.contains(delimiter) || cell.starts_with('"') || has_line_break;
+                let is_quoted =
+                    quotes_all || cell.contains(delimiter) || cell.starts_with(['"', '\u{feff}']) || has_line_break;
                 if is_quoted { format!("\"{}\"", cell.replace('"', "\"\"")) } else { cell.clone() }
             };
             self.text += &(row.iter().map(quoted).collect::<Vec<_>>().join(delimiter) + &padding);

@@ -126,13 +126,15 @@ impl Options {
             ("map", self.is_map, is_map),
         ];
         if let Some((name, ..)) = options.iter().find(|(_, is_set, applies)| *is_set && !applies) {
+            let is_guessed = self.are_flags && self.format.is_none() && format == Format::Json && !is_map;
+            let or_csv = if is_guessed { ", or add --format csv if the file is CSV" } else { "" };
             let format = match format {
                 Format::Json if is_map => "a JSON map",
                 Format::Json => "JSON",
                 Format::Csv => "CSV",
                 Format::Export => "an export",
             };
-            return Err(format!("{} does not apply to {format}: omit it", self.named(name)).into());
+            return Err(format!("{} does not apply to {format}: omit it{or_csv}", self.named(name)).into());
         }
         let [decimal, numbers, key, value] = ["decimal", "numbers", "key", "value"].map(|name| self.named(name));
         if self.decimal_mark.is_some() && self.numbers.is_empty() {

@@ -141,6 +141,7 @@ fn invalid_csv_names_the_line_and_the_cause() {
     for (row, cause) in [
         (&b",1"[..], "the key is empty"),
         (b"b", "the row has only 1 of 2 cells"),
+        (b"\xef\xbb\xbfb,1", "the row begins with a byte-order mark"),
         (b"b,1,5", "cell 3 has no column name"),
         (b"b,\"open", "the input ends inside a quoted cell"),
         (b"b,\"open\nc,\"x\"", "cell 2 continues after its closing quote"),

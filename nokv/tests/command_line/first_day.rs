@@ -72,6 +72,27 @@ fn certificates_for_a_plaintext_node_are_named() {
 }
 
 #[test]
+fn missing_certificates_are_named() {
+    let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
+    let node = Node::start(folder.path(), &["--certs-dir", &certificates.directory()]);
+    for command in ["cluster status", "cluster init"] {
+        let advice = advice(&format!("{command} --addr {} {NO_TIMEOUT}", node.address));
+        assert!(advice.contains("requires TLS"), "{command}: {advice}");
+    }
+}
+
+#[test]
+fn a_node_stops_when_its_directory_is_moved_away() {
+    let folder = TempDir::new().unwrap();
+    let workdir = folder.path().join("data");
+    let node = Node::start(&workdir, &[]);
+    node.does(&words("put apple red"));
+    fs::rename(&workdir, folder.path().join("elsewhere")).unwrap();
+    let (code, log) = node.wait();
+    assert!(code != Some(0) && log.contains("was deleted or moved"), "{log}");
+}
+
+#[test]
 fn a_token_for_a_node_that_requires_certificates_is_named() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     let node = Node::start(&folder.path().join("data"), &["--certs-dir", &certificates.directory()]);

@@ -233,6 +233,12 @@ fn other_csv_files_are_not_unescaped() {
 }
 
 #[test]
+fn a_csv_file_that_looks_like_json_gets_advice() {
+    let error = read_with(&["columns=key,value"], b"{3F25-04E0},Ann\n").unwrap_err();
+    assert!(error.contains("--format csv"), "{error}");
+}
+
+#[test]
 fn a_repeated_header_is_stored_with_a_warning() {
     for (flag, file, line) in [
         ("key=id", "id,name\n1,Ann\nid,name\n", 3),

@@ -120,9 +120,19 @@ pub(crate) fn split_words(line: &str) -> Result<(Vec<String>, bool), String> {
         }
         words.push(word);
         rest = behind.trim_start();
+        check_line_end(behind.strip_suffix(rest).unwrap_or_default(), rest)?;
     }
+    check_line_end(rest.trim_end(), rest)?;
     let is_ambiguous = !words.is_empty() && rest.chars().nth(1).is_some_and(|it| !it.is_whitespace());
     Ok((words, is_ambiguous))
+}
+
+/// Rejects a carriage return in `skipped` white space or comment if the line continues. The `rest` is another line.
+fn check_line_end(skipped: &str, rest: &str) -> Result<(), String> {
+    if skipped.contains('\r') && !rest.is_empty() {
+        return Err("a line ends with only a carriage return; save the script with LF or CRLF line endings".into());
+    }
+    Ok(())
 }
 
 /// The word up to the closing quote, and what is behind that.
@@ -149,6 +159,16 @@ mod tests {
     fn arguments(text: &str) -> Result<Vec<Step>, String> {
         let words: Vec<String> = text.split(' ').map(str::to_string).collect();
         from_arguments(&words).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_carriage_return_hides_no_line() {
+        for line in ["# seed\rput a 1\r", "put a 1 # debit\rput b 2", "delete a\rdelete b"] {
+            assert!(split_words(line).unwrap_err().contains("carriage return"), "{line:?}");
+        }
+        for (line, value) in [("put a 1\r\n", "1"), ("put a 1 # debit\r\n", "1"), ("put a \"1\r2\"", "1\r2")] {
+            assert_eq!(split_words(line).unwrap().0, ["put", "a", value]);
+        }
     }
 
     fn put(key: &str, value: &str) -> Step {

@@ -155,7 +155,10 @@ fn region_text((region, checked): &(u64, Checked)) -> String {
         if *missing_values > 0 {
             line.push_str(&format!(", {missing_values} commit records without a value"));
         }
-        if response.minority_peer_ids.contains(&replica.peer_id) {
+        if replica.state() == State::Unreadable {
+            // A new replica would leave the damaged file on the disk.
+            line.push_str("; replace this node (see \"Damaged files\" in docs/operations.md)");
+        } else if response.minority_peer_ids.contains(&replica.peer_id) {
             line.push_str(&format!("; differs from the majority: run `nokv region replace-peer {region} {store_id}`"));
         }
         text.push_str(&format!("  store {store_id}: {line}\n"));
@@ -224,5 +227,24 @@ pub(crate) async fn replace_peer(args: &ReplacePeerArgs) -> Result<Answer, Failu
             let advice = "the old peer was removed; see `nokv cluster status` for the progress of the new one";
             return Err(Failure { advice: Some(advice.to_owned()), ..failure });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_with_a_damaged_file_is_to_be_replaced_and_not_only_its_replica() {
+        let text = |state: State| {
+            let replica = ReplicaDigest { store_id: 3, peer_id: 7, state: state.into(), ..ReplicaDigest::default() };
+            let mut response = CheckRegionResponse { replicas: vec![replica], ..CheckRegionResponse::default() };
+            response.minority_peer_ids.push(7);
+            response.set_verdict(Verdict::Mismatch);
+            region_text(&(1, Ok(response)))
+        };
+        let [differs, damaged] = [State::Done, State::Unreadable].map(text);
+        assert!(differs.contains("replace-peer 1 3"), "{differs}");
+        assert!(damaged.contains("replace this node") && !damaged.contains("replace-peer"), "{damaged}");
     }
 }

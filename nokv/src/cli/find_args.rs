@@ -215,7 +215,7 @@ pub(super) fn not_served(status: &Status) -> Failure {
                   (`nokv auth check`)";
     let reason = Some("not_permitted");
     let text = PlacementLink::rejection(status).unwrap_or_else(|| PlacementLink::reason(status));
-    Failure { advice: Some(advice.to_owned()), reason, ..Failure::error(text) }
+    Failure { advice: Some(connection_advice(&text).unwrap_or(advice).to_owned()), reason, ..Failure::error(text) }
 }
 
 /// Reason of the failure where there is no placement.

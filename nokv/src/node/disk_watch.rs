@@ -38,7 +38,7 @@ fn room_to_shrink(free_bytes: u64, reserve_bytes: u64) -> u64 {
     free_bytes.saturating_sub((reserve_bytes / 2).min(RESERVE_BYTES_MIN))
 }
 
-/// False if `path` certainly no longer names the open directory.
+/// False if `path` certainly no longer names the open file.
 fn is_at(open: &File, path: &Path) -> bool {
     match (open.metadata(), path.metadata()) {
         (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
@@ -63,10 +63,15 @@ impl DiskWatch {
 
     /// Looks until the task is given up.
     pub(super) async fn run(mut self, raftstore: Raftstore<RocksEngine>, on_fatal: OnFatal, log: Logger) {
-        let directory = File::open(&self.workdir);
+        // RocksDB never replaces this file. The directory itself remains if it is a mount point.
+        let path = self.workdir.join("IDENTITY");
+        let identity = File::open(&path);
         loop {
-            if directory.as_ref().is_ok_and(|open| !is_at(open, &self.workdir)) {
-                return on_fatal(&format!("the data directory {} was deleted or moved", self.workdir.display()));
+            if identity.as_ref().is_ok_and(|open| !is_at(open, &path)) {
+                return on_fatal(&format!(
+                    "the data directory {} was deleted, emptied or moved",
+                    self.workdir.display()
+                ));
             }
             let (disk_bytes, free_bytes) = disk_space(&self.workdir);
             let reserve_bytes = self.reserve_bytes.unwrap_or_else(|| default_reserve(disk_bytes));

@@ -76,20 +76,22 @@ fn missing_certificates_are_named() {
     let (folder, certificates) = (TempDir::new().unwrap(), Certificates::new());
     let node = Node::start(folder.path(), &["--certs-dir", &certificates.directory()]);
     for command in ["cluster status", "cluster init"] {
-        let advice = advice(&format!("{command} --addr {} {NO_TIMEOUT}", node.address));
-        assert!(advice.contains("requires TLS"), "{command}: {advice}");
+        let (code, _, error) = node.run(&words(&format!("{command} {NO_TIMEOUT}")));
+        assert!(code == 1 && error.contains("the cluster requires TLS"), "{command}: {error}");
     }
 }
 
 #[test]
-fn a_node_stops_when_its_directory_is_moved_away() {
-    let folder = TempDir::new().unwrap();
-    let workdir = folder.path().join("data");
-    let node = Node::start(&workdir, &[]);
+fn a_node_stops_when_its_files_are_taken_away() {
+    let (folder, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let node = Node::start(folder.path(), &[]);
     node.does(&words("put apple red"));
-    fs::rename(&workdir, folder.path().join("elsewhere")).unwrap();
+    // The directory itself stays, as a mount point would.
+    for entry in Vec::from_iter(fs::read_dir(folder.path()).unwrap().flatten()) {
+        let _ = fs::rename(entry.path(), elsewhere.path().join(entry.file_name()));
+    }
     let (code, log) = node.wait();
-    assert!(code != Some(0) && log.contains("was deleted or moved"), "{log}");
+    assert!(code != Some(0) && log.contains("was deleted"), "{log}");
 }
 
 #[test]

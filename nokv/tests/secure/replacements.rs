@@ -30,8 +30,10 @@ async fn reload(node: &Node, outcome: &str) {
 fn a_certificate_for_another_address_is_not_loaded() {
     let (certificates, data) = (Certificates::new(), TempDir::new().unwrap());
     let directory = certificates.directory();
-    let node = Node::start(data.path(), &["--certs-dir", &directory]);
-    certificates.cert(&["create-node", "other.invalid", "--overwrite"]);
+    // Every node certificate includes 127.0.0.1.
+    certificates.cert(&["create-node", "127.0.0.2", "--overwrite"]);
+    let node = Node::start(data.path(), &["--certs-dir", &directory, "--addr", "127.0.0.2:0"]);
+    certificates.cert(&["create-node", "127.0.0.3", "--overwrite"]);
     node.signal("HUP");
     node.logs("does not include the advertised address");
     node.does(&["put", "apple", "red", "--certs-dir", &directory, "--user", "ann"]);

@@ -38,7 +38,7 @@ impl<E: Engine> BackupService<E> {
         allowed.map(|()| placement).map_err(|disabled| BackupError::Failed(disabled.to_string()))
     }
 
-    /// Runs the checks of a new schedule that change nothing, and returns the history in which it would write.
+    /// Runs the checks of a new schedule, which leave no file behind, and returns the history in which it would write.
     pub(super) async fn check_schedule(
         &self,
         coordinator: &Coordinator<'_>,

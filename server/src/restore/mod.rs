@@ -137,6 +137,8 @@ impl From<nokv_backup::Error> for RestoreError {
     fn from(error: nokv_backup::Error) -> Self {
         if error.is_retryable() && !error.needs_operator() {
             Self::Unavailable(error.to_string())
+        } else if matches!(&error, nokv_backup::Error::NotFound { file } if file.starts_with("log/")) {
+            Self::Refused(format!("{error}; put the file back, or restore to a time that `nokv backup list` shows"))
         } else {
             Self::Refused(error.to_string())
         }

@@ -148,12 +148,7 @@ impl Plan {
     pub(super) async fn check_present(&self, tasks: &[Task]) -> Result<()> {
         let mut files = vec![FileInfo { name: nokv_backup::manifest_name(self.backup()), ..FileInfo::default() }];
         files.extend(tasks.iter().map(|task| task.file.clone()));
-        match self.storage.check_files(&files).await {
-            Err(error @ nokv_backup::Error::NotFound { .. }) => {
-                refused(format!("{error}; restore a time or a backup that `nokv backup list` shows as restorable"))
-            }
-            checked => Ok(checked?),
-        }
+        Ok(self.storage.check_files(&files).await?)
     }
 
     /// The parent of the history that a restore of the whole cluster begins.

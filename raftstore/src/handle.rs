@@ -2,13 +2,14 @@
 //! status of regions. It is cheap to clone and can be used from any thread.
 
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures_channel::oneshot;
 use nokv_engine::{Engine, KeyRange, WritePressure};
-use nokv_proto::metapb::{Region, RegionEpoch};
-use nokv_transport::{RegionId, StoreId};
+use nokv_proto::metapb::{PeerRole, Region, RegionEpoch};
+use nokv_transport::{Network, RegionId, StoreId};
+use raft::ProgressState;
 
 use crate::mailboxes::Mailboxes;
 use crate::merge::MergeRequest;
@@ -35,6 +36,8 @@ struct Shared<E> {
     mailboxes: Arc<Mailboxes>,
     clock: Arc<dyn Clock>,
     metrics: Arc<RaftMetrics>,
+    /// Set when the store's threads start.
+    network: OnceLock<Weak<dyn Network>>,
 }
 
 impl<E: Engine> Clone for Raftstore<E> {
@@ -109,7 +112,12 @@ impl<E: Engine> Raftstore<E> {
         clock: Arc<dyn Clock>,
         metrics: Arc<RaftMetrics>,
     ) -> Self {
-        Self { shared: Arc::new(Shared { config, engine, delegates, mailboxes, clock, metrics }) }
+        let network = OnceLock::new();
+        Self { shared: Arc::new(Shared { config, engine, delegates, mailboxes, clock, metrics, network }) }
+    }
+
+    pub(crate) fn set_network(&self, network: &Arc<dyn Network>) {
+        self.shared.network.get_or_init(|| Arc::downgrade(network));
     }
 
     /// Bytes of log entries that the store keeps in memory.
@@ -118,7 +126,7 @@ impl<E: Engine> Raftstore<E> {
         self.shared.delegates.cached_bytes().get()
     }
 
-    /// Lowers the limit for the logs of all regions together, so that a test with few regions reaches it.
+    /// Lowers the limit for the logs of all regions together, for a small disk or for a test with few regions.
     #[doc(hidden)]
     pub fn limit_logs(&self, bytes: u64) {
         self.shared.delegates.log_limit().store(bytes, Ordering::Relaxed);
@@ -380,7 +388,16 @@ impl<E: Engine> Raftstore<E> {
     pub async fn progress(&self, region: RegionId) -> Result<Vec<PeerProgress>, RegionError> {
         let (done, result) = oneshot::channel();
         self.mailbox(region).offer(StoreMessage::Progress { region, done })?;
-        result.await.unwrap_or_else(|_| Err(RegionError::stopping()))
+        let mut peers = result.await.unwrap_or_else(|_| Err(RegionError::stopping()))?;
+        if let Some(network) = self.shared.network.get().and_then(Weak::upgrade) {
+            let is_joining =
+                |it: &&mut PeerProgress| it.peer.role() == PeerRole::Learner && it.state != ProgressState::Replicate;
+            for learner in peers.iter_mut().filter(is_joining) {
+                learner.inactive_for =
+                    network.snapshot_outage(StoreId(learner.peer.store_id)).max(learner.inactive_for);
+            }
+        }
+        Ok(peers)
     }
 
     /// Returns the status of a region, if this store has a replica of it.

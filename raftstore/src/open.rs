@@ -217,6 +217,7 @@ impl<E: Engine> OpenStore<E> {
         network: &Arc<dyn Network>,
         on_failure: &Arc<dyn Fn(StoreError) + Send + Sync>,
     ) -> std::io::Result<RunningStore> {
+        self.handle.set_network(network);
         let mut threads = Vec::new();
         for (number, parts) in self.loops.into_iter().enumerate() {
             let (engine, mailbox) = (self.handle.engine().clone(), parts.mailbox.clone());

@@ -125,6 +125,7 @@ pub struct PeerProgress {
     /// Whether the leader has recently received a message from the peer.
     pub active: bool,
     /// The approximate time since the peer's last message, or since the leader's election if that is shorter.
+    /// A learner that waits for a snapshot also counts as inactive while snapshots cannot connect to its store.
     pub inactive_for: Duration,
 }
 

@@ -15,6 +15,7 @@ mod hello;
 mod link;
 mod network;
 mod options;
+mod outages;
 mod queue;
 mod receive;
 mod snapshot_receive;

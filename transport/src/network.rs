@@ -23,6 +23,12 @@ pub trait Network: Debug + Send + Sync + 'static {
     /// Starts to send a snapshot, described by `message`, to the store `to`. The chunks use a separate stream with flow
     /// control. The result is always reported, at the latest when the network's deadline expires.
     fn send_snapshot(&self, to: StoreId, message: RaftMessage, snapshot: OutgoingSnapshot);
+
+    /// How long every snapshot to the store `to` has failed for lack of a connection. Zero once the store has accepted
+    /// or rejected a snapshot.
+    fn snapshot_outage(&self, _to: StoreId) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Blocks a raft loop's thread while it is idle. With a network's poller, that thread also reads the incoming messages

@@ -94,3 +94,19 @@ fn no_second_node_can_be_stopped_until_the_first_is_back() {
     let (code, _, said) = cluster.run(2, &["store", "can-stop", "9"]);
     assert!(code == 1 && said.contains("store 9 not found"), "{said}");
 }
+
+/// A firewall rule that is added later often leaves the open connections alone.
+#[test]
+fn a_node_that_accepts_no_new_connections_is_shown_when_it_needs_a_snapshot() {
+    let mut cluster = three_nodes();
+    cluster.add(&[]);
+    cluster.until_healthy();
+    for (command, store) in [("add-peer", "4"), ("remove-peer", "4")] {
+        let (code, _, said) = cluster.run(2, &["region", command, "1", store]);
+        assert_eq!(code, 0, "{said}");
+    }
+    cluster.node(4).proxy.forget_target();
+    let (code, _, said) = cluster.run(2, &["store", "remove", "3"]);
+    assert_eq!(code, 0, "{said}");
+    until_state(&cluster, 4, &["unreachable"]);
+}

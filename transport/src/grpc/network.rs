@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use std::{fmt, io};
 
 use nokv_proto::raft_serverpb::RaftMessage;
@@ -11,12 +12,14 @@ use slog::{Logger, o};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use super::arrivals::Arrivals;
 use super::counters::{NodeCounters, Sample};
 use super::drive::Driver;
 use super::link::{Link, LinkState};
 use super::options::GrpcOptions;
+use super::outages::Outages;
 use super::receive::RaftTransportService;
 use super::snapshot_transfers::Transfers;
 use super::speakers::Speakers;
@@ -45,6 +48,7 @@ pub struct GrpcNetwork {
     /// One permit for each snapshot that may be received at the same time.
     pub(super) receive_permits: Semaphore,
     pub(super) transfers: Transfers,
+    pub(super) outages: Outages,
     inbox: Arc<InboxSlot>,
     /// A weak reference to this network, for the tasks that send snapshots.
     this: Weak<GrpcNetwork>,
@@ -85,6 +89,7 @@ impl GrpcNetwork {
             snapshot_permits: Semaphore::new(options.snapshots_sending_max),
             receive_permits: Semaphore::new(options.snapshots_sending_max),
             transfers: Transfers::default(),
+            outages: Outages::default(),
             store,
             options,
             counters: NodeCounters::default(),
@@ -236,6 +241,10 @@ impl Network for GrpcNetwork {
         if let Some(this) = self.this.upgrade() {
             this.begin_snapshot(to, message, snapshot);
         }
+    }
+
+    fn snapshot_outage(&self, to: StoreId) -> Duration {
+        self.outages.length(to, Instant::now())
     }
 }
 

@@ -85,7 +85,12 @@ impl GrpcNetwork {
             let sending = async {
                 // First come, first served. The raft loops bound how many wait: each holds few views.
                 let _permit = self.snapshot_permits.acquire().await;
-                self.send_whole_snapshot(to, message, source).await
+                let sent = self.send_whole_snapshot(to, message, source).await;
+                match sent {
+                    Err(Failure::Broken(_)) => self.outages.note_failure(to, Instant::now()),
+                    _ => self.outages.end(to),
+                }
+                sent.map_err(|(Failure::Broken(why) | Failure::Final(why))| why)
             };
             let sent = tokio::select! {
                 sent = sending => sent,
@@ -110,16 +115,15 @@ impl GrpcNetwork {
         to: StoreId,
         message: RaftMessage,
         source: Box<dyn SnapshotSource>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let (chunks, region) = (Chunks(Arc::new(Mutex::new((source, 0)))), Logged(RegionId(message.region_id)));
         let mut first = SnapshotChunk { message: Some(message), transfer: rand::random(), ..SnapshotChunk::default() };
-        let (mut client, mut advanced) = (self.dial(to).await?, Instant::now());
+        let (mut client, mut advanced) = (self.dial(to).await.map_err(Failure::Broken)?, Instant::now());
         loop {
             debug!(self.logger, "sending a snapshot"; "to" => to.0, "region" => region, "skipped" => first.skipped);
             let why = match self.send_rest(client, to, first.clone(), &chunks).await {
-                Ok(()) => return Ok(()),
-                Err(Failure::Final(why)) => return Err(why),
-                Err(Failure::Broken(why)) => why,
+                Err(why @ Failure::Broken(_)) => why,
+                ended => return ended,
             };
             let progress = timeout(RESUME_TIME_MAX, self.await_progress(to, &first)).await;
             let Ok(Some((next, arrived @ 1..))) = progress else { return Err(why) };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nokv_engine::{PressureCause, WritePressure};
 use nokv_raftstore::apply::ApplyTask;
 use nokv_raftstore::{Config, MemberChange, RegionSize};
-use nokv_transport::{PeerId, RegionId};
+use nokv_transport::{PeerId, RegionId, StoreId};
 
 use crate::cluster::Cluster;
 
@@ -102,4 +102,29 @@ fn a_split_divides_the_size_of_a_region_and_a_merge_adds_it() {
     drop(cluster.node(1).merge(2, 1));
     cluster.run(SETTLE);
     assert_eq!((cluster.node(1).status(1).size, cluster.node(1).find(2).is_none()), (Some(size(600, 60)), true));
+}
+
+/// A new voter may get the leadership at once, and the region rejects writes until that voter has its data.
+#[test]
+fn a_learner_is_promoted_only_after_its_ingestion() {
+    let mut cluster = cluster();
+    put(&mut cluster, 1, b"key");
+    cluster.join(4);
+    let (store, peer) = (StoreId(4), PeerId(100));
+    let change = |cluster: &mut Cluster, change| {
+        let mut result = cluster.node(1).change_members(1, vec![change], false);
+        cluster.run(SETTLE);
+        result.try_recv().unwrap().expect("the leader responds")
+    };
+    cluster.node(4).stalled_tasks = Some(Vec::new());
+    change(&mut cluster, MemberChange::AddLearner { store, peer }).unwrap();
+    let early = change(&mut cluster, MemberChange::AddVoter { store, peer });
+    assert!(early.is_err_and(|error| error.to_string().contains("has not caught up")));
+
+    let tasks = cluster.node(4).stalled_tasks.take().unwrap();
+    assert!(matches!(tasks[..], [ApplyTask::Snapshot(..)]), "the snapshot is sent once: {tasks:?}");
+    let reports = cluster.node(4).apply(tasks).unwrap();
+    cluster.node(4).report(reports).unwrap();
+    cluster.run(Duration::from_millis(500));
+    change(&mut cluster, MemberChange::AddVoter { store, peer }).unwrap();
 }

@@ -13,6 +13,8 @@ const WAIT_TICKS_MAX: usize = 50;
 pub(super) struct IncomingSnapshot {
     /// The newest one, which waits.
     arrived: Option<ArrivedSnapshot>,
+    /// A learner's latest append response, which is sent when its snapshot is ingested.
+    pub(super) response: Option<Box<raft::eraftpb::Message>>,
     /// Ticks that it has waited for other replicas to make room.
     wait_ticks: usize,
     /// The one that raft restores with its next ready.

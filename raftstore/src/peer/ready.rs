@@ -31,6 +31,10 @@ impl Peer {
         if self.removing.is_none() {
             self.collect_ready(now, batch)?;
             self.send_deferred(batch);
+            if self.incoming.response.is_some() && !self.is_ingesting_learner() {
+                let response = self.incoming.response.take().and_then(|response| self.encode(&response));
+                batch.last_messages.extend(response);
+            }
         }
         batch.apply.extend(self.apply_or_delay(None));
         Ok(())
@@ -121,6 +125,10 @@ impl Peer {
         for message in in_parts(messages, self.config.message_bytes_max) {
             if self.spares_disk(&message) {
                 self.raw.report_unreachable(message.to);
+                continue;
+            }
+            if message.get_msg_type() == MessageType::MsgAppendResponse && self.is_ingesting_learner() {
+                self.incoming.response = Some(Box::new(message));
                 continue;
             }
             if message.get_msg_type() == MessageType::MsgSnapshot {

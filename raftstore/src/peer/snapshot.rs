@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use nokv_engine::LogOp;
 use nokv_engine::failpoint::{self, RESTORE_WITHOUT_RECORD};
+use nokv_proto::metapb::PeerRole;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use raft::{ProgressState, SnapshotStatus};
@@ -57,6 +58,13 @@ impl Peer {
 
     fn may_make_snapshot(&self) -> bool {
         self.leads() && !self.apply.is_ingesting()
+    }
+
+    /// A learner acknowledges nothing until it has ingested its snapshot, so it is not promoted until it could take
+    /// over as the leader.
+    pub(super) fn is_ingesting_learner(&self) -> bool {
+        self.me.role() == PeerRole::Learner
+            && (self.apply.is_ingesting() || self.raw.raft.raft_log.unstable_snapshot().is_some())
     }
 
     fn behind_the_log(&self) -> impl Iterator<Item = u64> {

@@ -1,5 +1,5 @@
 //! The invariants of the joint state. A region enters it only when its learner has caught up, and leaves it at once
-//! unless a store has failed or the new voter is still ingesting its snapshot.
+//! unless a store has failed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,20 +53,11 @@ pub(super) async fn watch(world: Arc<World>) {
             if since == now {
                 let needed = watched.applied.front().filter(|(at, _)| *at + LAG_MAX <= now).map_or(1, |(_, it)| *it);
                 world.expect("only a learner that has caught up is promoted", check_learner(&world, &region, needed));
-            } else if awaits_ingestion(&world, &region) {
-                calm_from = calm_from.max(now);
             } else if now > since.max(calm_from) + JOINT_MAX {
                 return world.violate("the joint state is left at once", format!("{region:?} after {:?}", now - since));
             }
         }
     }
-}
-
-/// True if the incoming voter has not applied the joint change. It cannot take over from a demoted leader until then.
-fn awaits_ingestion(world: &World, region: &Region) -> bool {
-    let incoming = region.peers.iter().filter(|peer| peer.role() == PeerRole::IncomingVoter);
-    let mut nodes = incoming.filter_map(|peer| world.slot(StoreId(peer.store_id))?.node());
-    nodes.any(|node| node.handle.region(region.region_id()).is_none_or(|it| !is_joint(&it.state.region)))
 }
 
 fn check_learner(world: &World, region: &Region, needed: u64) -> Result<(), String> {

@@ -224,7 +224,13 @@ impl Operator {
         world.add_store();
         let is_known = || records(&world).and_then(|state| state.store(new).map(drop)).ok_or(String::new());
         within(REPAIRED_WITHIN, "the new store registers", is_known).await?;
-        ask(&world, move |it| async move { it.decide(Command::RemoveStore(old)).await }).await;
+        let remove = || ask(&world, move |it| async move { it.decide(Command::RemoveStore(old)).await });
+        let accepted = async {
+            while remove().await.is_none() {
+                sleep(Duration::from_millis(100)).await;
+            }
+        };
+        timeout(REPAIRED_WITHIN, accepted).await.map_err(|_| format!("the removal of store {old} is rejected"))?;
         self.await_removals("a removal ends beside a broken link").await?;
         links.into_iter().for_each(|(from, to)| world.network.mend(from, to));
         Ok(())

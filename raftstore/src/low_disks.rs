@@ -64,6 +64,13 @@ impl LowDisks {
         self.any() && self.stores.read().contains(&store)
     }
 
+    /// Whether this `store` may write `bytes` more to catch up. A full store is sent what it has missed once its region
+    /// needs it for a majority, and would crash if that did not fit. A small backlog always fits.
+    pub(crate) fn admits_backlog(&self, store: StoreId, bytes: u64) -> bool {
+        const SMALL_BYTES_MAX: u64 = 256 << 10;
+        !self.is_low(store) || bytes <= SMALL_BYTES_MAX || self.shrinking.take_room(bytes)
+    }
+
     /// Refuses to add data to a region that `leader` leads, if there is no room for it. `is_short`: its leader found
     /// that those with room of which it hears make no majority.
     ///

@@ -26,6 +26,7 @@ use crate::{RegionExt as _, RegionStatus, StoreError};
 
 /// The context of a `MsgSnapshot` that is sent only to free space.
 pub(crate) const SHRINKS: &[u8] = b"shrinks";
+pub(crate) const NO_ROOM: &str = "the disk is nearly full, and has no room for the snapshot";
 /// A difference of estimates that says nothing.
 const NOISE_BYTES: u64 = 64 << 10;
 /// An empty region may be estimated at this much, because write buffers count for every region.
@@ -40,7 +41,7 @@ const READ_BYTES: usize = 256 << 10;
 /// What a store knows of its replicas of regions that have a member on a full disk.
 #[derive(Debug, Default)]
 pub(crate) struct Shrinking {
-    /// Bytes that snapshots may still take.
+    /// Bytes that snapshots and missed entries may still take.
     room_bytes: AtomicU64,
     replicas: Mutex<BTreeMap<RegionId, Replica>>,
 }
@@ -113,6 +114,11 @@ impl Shrinking {
         Some(bytes.checked_sub((bytes / 8).max(NOISE_BYTES))?.min(fitting))
     }
 
+    /// Deducts `bytes` from the room, unless there is less.
+    pub(crate) fn take_room(&self, bytes: u64) -> bool {
+        self.room_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_ok()
+    }
+
     /// A snapshot that is marked with [`SHRINKS`] begins to arrive.
     pub(crate) fn begin<E: Engine>(self: &Arc<Self>, engine: &E, region: &Region) -> Result<ShrinkCheck, String> {
         if let Some(replica) = self.replicas.lock().get_mut(&region.region_id()) {
@@ -142,8 +148,6 @@ impl ShrinkCheck {
                 self.old.next_chunk()?.ok_or("the disk is nearly full, and the snapshot would free no space")?;
             self.old_bytes += chunk.len() as u64;
         }
-        let take = |room: u64| room.checked_sub(bytes);
-        let taken = self.shrinking.room_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        taken.map(drop).map_err(|_| "the disk is nearly full, and has no room for the snapshot".to_owned())
+        if self.shrinking.take_room(bytes) { Ok(()) } else { Err(NO_ROOM.to_owned()) }
     }
 }

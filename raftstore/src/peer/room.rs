@@ -1,6 +1,6 @@
 //! A follower whose disk is nearly full gets no entries and no snapshot as long as the others make a majority: it would
-//! be written to until it ends, and could not even start again. It catches up once it has room. The exception is a
-//! snapshot that is smaller than its replica: see `shrinking.rs`.
+//! be written to until it ends, and could not even start again. It catches up once it has room, or as far
+//! as its reserve allows once it is needed. It also takes a snapshot that is smaller than its replica (`shrinking.rs`).
 
 use std::collections::BTreeMap;
 
@@ -39,6 +39,16 @@ impl Peer {
     /// Whether `message` brings entries to a store that has no room for them, and can do without.
     pub(super) fn spares_disk(&self, message: &Message) -> bool {
         message.get_msg_type() == MessageType::MsgAppend && !message.entries.is_empty() && self.is_spared(message.to)
+    }
+
+    /// Whether `message` brings entries that were committed without this replica, and that its disk has no room for.
+    pub(super) fn overfills_disk(&self, message: &Message) -> bool {
+        /// An entry is written to the Raft log, to the engine's log and to a table.
+        const COPIES: u64 = 3;
+        let bytes = || message.entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>() * COPIES;
+        self.disks.any()
+            && message.commit > message.index
+            && !self.disks.admits_backlog(StoreId(self.me.store_id), bytes())
     }
 
     /// Whether the store of `member` has no room, and the region can do without it.

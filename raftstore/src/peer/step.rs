@@ -33,7 +33,7 @@ impl Peer {
     /// [`StoreError::LogLost`] if the leader expects entries that this store does not have.
     pub fn step(&mut self, envelope: &RaftMessage, now: MonotonicTime) -> Result<(), StoreError> {
         let Some(message) = self.open(envelope) else { return Ok(()) };
-        if self.withholds_vote(&message, now) || self.would_forget_leader(&message) {
+        if self.withholds_vote(&message, now) || self.would_forget_leader(&message) || self.overfills_disk(&message) {
             return Ok(());
         }
         self.check_log_not_lost(&message)?;

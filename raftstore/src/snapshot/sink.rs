@@ -21,7 +21,7 @@ use crate::low_disks::LowDisks;
 use crate::mailboxes::Mailboxes;
 use crate::message::StoreMessage;
 use crate::region_size::RegionSize;
-use crate::shrinking::{SHRINKS, ShrinkCheck, Shrinking};
+use crate::shrinking::{NO_ROOM, SHRINKS, ShrinkCheck};
 use crate::{Config, RegionExt};
 
 /// The most snapshots of one region on this disk. A leader repeats its snapshot until the follower has restored it, and
@@ -45,19 +45,25 @@ pub(crate) struct EngineReceiver<E> {
     mailboxes: Arc<Mailboxes>,
     receiving: Arc<Mutex<BTreeSet<RegionId>>>,
     receiving_max: usize,
-    shrinking: Arc<Shrinking>,
+    disks: Arc<LowDisks>,
     counter: AtomicU64,
 }
 
 impl<E: Engine> EngineReceiver<E> {
-    pub(crate) fn new(engine: E, store: StoreId, mailboxes: Arc<Mailboxes>, disks: &LowDisks, config: &Config) -> Self {
+    pub(crate) fn new(
+        engine: E,
+        store: StoreId,
+        mailboxes: Arc<Mailboxes>,
+        disks: &Arc<LowDisks>,
+        config: &Config,
+    ) -> Self {
         Self {
             engine,
             store,
             mailboxes,
             receiving: Arc::default(),
             receiving_max: config.snapshots_receiving_max,
-            shrinking: disks.shrinking.clone(),
+            disks: disks.clone(),
             counter: AtomicU64::new(0),
         }
     }
@@ -97,7 +103,7 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
         let SnapshotHead { region, safe_point } = head;
         let reserved = self.reserve(region.region_id())?;
         let prefix = self.import_prefix(&reserved)?;
-        let check = (raft.context == SHRINKS).then(|| self.shrinking.begin(&self.engine, &region));
+        let check = (raft.context == SHRINKS).then(|| self.disks.shrinking.begin(&self.engine, &region));
         let shrink_check = check.transpose()?;
         let index = raft.get_snapshot().get_metadata().index;
         let number = self.counter.fetch_add(1, Ordering::Relaxed);
@@ -111,6 +117,8 @@ impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
             import,
             importer: Some(importer),
             shrink_check,
+            disks: self.disks.clone(),
+            store: self.store,
             counting: Counting::default(),
             size: RegionSize::default(),
             ended: None,
@@ -141,6 +149,8 @@ struct EngineSink {
     importer: Option<Box<dyn Importer>>,
     /// For a snapshot that is sent only to free space.
     shrink_check: Option<ShrinkCheck>,
+    disks: Arc<LowDisks>,
+    store: StoreId,
     counting: Counting,
     size: RegionSize,
     ended: Option<Totals>,
@@ -153,6 +163,8 @@ impl EngineSink {
         let importer = self.importer.as_mut().ok_or("the snapshot has already failed")?;
         if let Some(check) = &mut self.shrink_check {
             check.admit(batch.len() as u64)?;
+        } else if !self.disks.admits_backlog(self.store, batch.len() as u64) {
+            return Err(NO_ROOM.to_owned());
         }
         let mut records = 0;
         for op in WriteOps::new(batch) {

@@ -75,6 +75,20 @@ fn a_follower_without_room_gets_no_snapshot_until_it_is_needed_or_has_some() {
     }
 }
 
+#[test]
+fn a_full_follower_that_is_needed_catches_up_only_if_its_reserve_has_room() {
+    // It catches up by entries, or by a snapshot.
+    for log_entries_max in [1_000, 10] {
+        let mut it = OneFull::with_chunks(1 << 20, Config { log_entries_max, ..Config::default() });
+        it.write(64..200, true);
+        it.cluster.crash(6 - it.leader - it.full, 0);
+        it.run(2, 0);
+        assert_eq!(it.state().0, 64, "{log_entries_max}");
+        it.run(2, PLENTY);
+        assert_eq!(it.state().0, 200, "{log_entries_max}");
+    }
+}
+
 const VALUE_BYTES: u64 = 16 << 10;
 const PLENTY: u64 = 1 << 30;
 
@@ -87,7 +101,11 @@ struct OneFull {
 
 impl OneFull {
     fn new(config: Config) -> Self {
-        let mut cluster = Cluster::new(3, &[], Config { snapshot_chunk_bytes: 32 << 10, ..config });
+        Self::with_chunks(32 << 10, config)
+    }
+
+    fn with_chunks(snapshot_chunk_bytes: usize, config: Config) -> Self {
+        let mut cluster = Cluster::new(3, &[], Config { snapshot_chunk_bytes, ..config });
         let leader = cluster.elect(1);
         let mut this = Self { cluster, leader, full: leader % 3 + 1 };
         this.write(0..64, true);

@@ -1,12 +1,14 @@
 //! Once a cluster reports that nothing is wrong, it survives the losses that it was set up for, and so do the clients
 //! that were connected before it grew.
 
+use std::time::{Duration, Instant};
+
 use nokv_client::{Client, Options, PlacementLink};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::cluster::Cluster;
-use crate::harness::until;
+use crate::harness::{Node, Process, until};
 
 #[test]
 fn writes_go_on_without_the_zone_of_the_first_two_nodes() {
@@ -80,4 +82,47 @@ fn the_status_compares_replicas_with_the_setting_unless_it_has_its_default() {
     cluster.until_status(problem, |status| status["problems"].to_string().contains(problem));
     cluster.add(&[]);
     cluster.until_healthy();
+}
+
+#[test]
+fn an_empty_store_is_not_gone_while_it_votes_in_placement() {
+    let mut cluster = Cluster::new();
+    (0..3).for_each(|_| cluster.add(&[]));
+    cluster.until_healthy();
+    cluster.add(&[]);
+    cluster.until_healthy();
+    let succeed = |words: &[&str]| {
+        let (code, _, said) = cluster.run(2, words);
+        assert_eq!(code, 0, "{said}");
+    };
+    succeed(&["region", "add-peer", "1", "4"]);
+    succeed(&["region", "remove-peer", "1", "3"]);
+    // The only successor of store 3 in placement's group is unreachable.
+    cluster.node(4).proxy.set_cut(true);
+    cluster.until_status("store 4 is unreachable", |status| status["stores"][3]["state"] == "unreachable");
+    succeed(&["store", "remove", "3"]);
+    // Longer than an empty store needs to become a tombstone.
+    let began = Instant::now();
+    until("several scheduler ticks", || {
+        let (_, out, said) = cluster.run(2, &["store", "show", "3", "--json"]);
+        let store: Value = serde_json::from_str(&out).map_err(|_| said)?;
+        assert_ne!(store["state"], "gone");
+        if began.elapsed() > Duration::from_secs(8) { Ok(()) } else { Err(out) }
+    });
+    cluster.until_status("the reason", |status| status["problems"].to_string().contains("cannot leave store 3"));
+    cluster.node(4).proxy.set_cut(false);
+    succeed(&["store", "remove", "3", "--wait"]);
+}
+
+#[test]
+fn a_member_cannot_take_the_address_of_a_running_member() {
+    let mut cluster = Cluster::new();
+    (0..3).for_each(|_| cluster.add(&[]));
+    cluster.until_healthy();
+    cluster.terminate(3);
+    cluster.until_written();
+    let [first, second] = [1, 2].map(|store| cluster.node(store).proxy.address.as_str());
+    let mut command = Node::command(&cluster.path("store-3"), &["--join", first, "--advertise-addr", second]);
+    let (code, log) = Process::spawn(&mut command).wait();
+    assert!(code != Some(0) && log.contains("store 2 is running at"), "{log}");
 }

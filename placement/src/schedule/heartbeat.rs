@@ -1,6 +1,8 @@
 //! A region's heartbeat: its operator advances, ends or is given up; without one, the region is checked for urgent
 //! repairs. The response is the step in flight; it is repeated with each heartbeat until it is done.
 
+use std::sync::Arc;
+
 use nokv_engine::failpoint::{self, MOVE_THROUGH_EXTRA_VOTER, WAIT_FOR_UNREACHABLE_LEARNER};
 use nokv_proto::metapb::Peer;
 use nokv_raftstore::{RegionId, StoreId};
@@ -75,6 +77,9 @@ impl Scheduler {
         if arrivals(operator.remaining()).any(is_not_up) {
             return self.end(state, id, Outcome::Cancelled, "the target store is not up", now_ms);
         }
+        if matches!(operator.current(), Some(Step::Transfer(store)) if self.heartbeats.is_silent(store, now_ms)) {
+            return self.end(state, id, Outcome::Cancelled, "the target store sends no heartbeats", now_ms);
+        }
         // A merge may need every member, and no repair begins while it waits.
         if operator.kind == Kind::Merge && info.voters().any(|peer| is_not_up(StoreId(peer.store_id))) {
             self.end(state, id, Outcome::Cancelled, "a store of the region is not up", now_ms);
@@ -83,33 +88,31 @@ impl Scheduler {
         self.recount(id, Some(info));
     }
 
-    /// Handles an operator that waits for a store which is up, but has no link to placement or to the region's leader.
-    /// A learner gets one other leader. After that, only a repair keeps waiting: it would be planned again at once.
+    /// Handles an operator whose learner is on a store that is up, but has no link to the region's leader. The learner
+    /// gets one other leader, and is then given up. A repair keeps waiting unless another store can take the replica.
     fn avoid_broken_link(&mut self, state: &State, info: &RegionInfo, now_ms: u64) {
         let id = info.id();
         let Some(operator) = self.operators.get(&id) else { return };
-        let is_down = |store| {
-            let learner = info.learners().find(|peer| StoreId(peer.store_id) == store);
-            learner.is_some_and(|learner| info.down.iter().any(|down| down.peer.0 == learner.id))
-        };
-        match operator.current() {
-            Some(Step::Transfer(store)) if self.heartbeats.is_silent(store, now_ms) => {
-                return self.end(state, id, Outcome::Cancelled, "the target store sends no heartbeats", now_ms);
-            }
-            Some(Step::Promote(store)) if is_down(store) && !failpoint::is_on(WAIT_FOR_UNREACHABLE_LEARNER) => {}
-            _ => return,
+        let Some(Step::Promote(target)) = operator.current() else { return };
+        let learner = info.learners().find(|peer| StoreId(peer.store_id) == target);
+        let is_down = learner.is_some_and(|learner| info.down.iter().any(|down| down.peer.0 == learner.id));
+        if !is_down || failpoint::is_on(WAIT_FOR_UNREACHABLE_LEARNER) {
+            return;
         }
         let was_tried = matches!(operator.steps.get(..operator.at), Some([.., Step::Transfer(_)]));
-        let (look, voters) = (self.look(state, now_ms), info.voters().map(|peer| StoreId(peer.store_id)));
-        let others = voters.filter(|it| !was_tried && Some(*it) != info.leader_store() && look.may_lead(info, *it));
-        let other = others.min_by_key(|voter| operator.steps.contains(&Step::Remove(*voter)));
+        let (look, voters) = (self.look(state, now_ms), Vec::from_iter(info.voters().map(|it| StoreId(it.store_id))));
+        let others =
+            voters.iter().filter(|it| !was_tried && Some(**it) != info.leader_store() && look.may_lead(info, **it));
+        let other = others.copied().min_by_key(|voter| operator.steps.contains(&Step::Remove(*voter)));
+        let must_wait = operator.kind == Kind::Repair && look.idle().best_place(info, &voters).is_none();
         drop(look);
         match (other, self.operators.get_mut(&id)) {
             (Some(to), Some(operator)) => operator.steps.insert(operator.at, Step::Transfer(to)),
-            (None, Some(operator)) if operator.kind != Kind::Repair => {
+            _ if must_wait => {}
+            _ => {
+                Arc::make_mut(&mut self.heartbeats).note_unreached(target, now_ms);
                 self.end(state, id, Outcome::Cancelled, "the learner does not respond", now_ms);
             }
-            _ => {}
         }
     }
 

@@ -141,6 +141,8 @@ pub(super) struct Heartbeats {
     cpus: BTreeMap<StoreId, CpuReport>,
     /// The load of each store by its own count. The sum of its regions' flows drops for seconds after a split.
     loads: BTreeMap<StoreId, u64>,
+    /// The last time at which no leader could reach a learner on the store.
+    unreached_ms: BTreeMap<StoreId, u64>,
 }
 
 impl Heartbeats {
@@ -152,11 +154,22 @@ impl Heartbeats {
             pressed: BTreeMap::new(),
             cpus: BTreeMap::new(),
             loads: BTreeMap::new(),
+            unreached_ms: BTreeMap::new(),
         }
     }
 
     pub(super) fn heartbeat_age_ms(&self, store: StoreId, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.heard.get(&store).map_or(self.began_ms, |(at_ms, _)| *at_ms))
+    }
+
+    pub(super) fn note_unreached(&mut self, store: StoreId, now_ms: u64) {
+        self.unreached_ms.insert(store, now_ms);
+    }
+
+    /// True if a move to the store has recently failed because no leader could reach the store.
+    pub(super) fn was_unreached(&self, store: StoreId, now_ms: u64) -> bool {
+        const REMEMBERED_MS: u64 = 10 * 60_000;
+        self.unreached_ms.get(&store).is_some_and(|at_ms| now_ms < at_ms + REMEMBERED_MS)
     }
 
     pub(super) fn has_heard(&self, store: StoreId) -> bool {

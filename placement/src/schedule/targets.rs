@@ -40,7 +40,11 @@ impl Targets {
 
     /// See [`Look::best_place`].
     pub(super) fn best(&self, look: &Look<'_>, info: &RegionInfo, others: &[StoreId]) -> Option<StoreId> {
-        let is_new = |store: StoreId| info.region.peer_on(store).is_none();
+        // An unreachable store stays the emptiest. It is the last choice, even while the others are busy.
+        let has_no_peer = |store: StoreId| info.region.peer_on(store).is_none();
+        let is_reached = |store: StoreId| !look.heartbeats.was_unreached(store, look.now_ms);
+        let has_choice = self.stores.iter().any(|(store, _)| has_no_peer(*store) && is_reached(*store));
+        let is_new = |store: StoreId| has_no_peer(store) && (is_reached(store) || !has_choice);
         let cuts = self.cuts(look, others);
         let runs = cuts.iter().zip(cuts.iter().skip(1)).filter_map(|(start, end)| {
             let run = self.stores.get(*start..*end)?;

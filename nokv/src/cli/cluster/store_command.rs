@@ -200,7 +200,8 @@ impl fmt::Display for Left {
 fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
     let now = find(&view.stores, store)?;
     Ok(match now.state() {
-        StoreCondition::Tombstone if view.member_store_ids.contains(&store) => Left::Placement,
+        StoreCondition::Up => return Err(Failure::error(format!("the removal of store {store} was cancelled"))),
+        _ if now.peers == 0 && view.member_store_ids.contains(&store) => Left::Placement,
         StoreCondition::Tombstone => Left::Nothing,
         _ => Left::Replicas { left: now.drain_left, from: now.drain_from },
     })
@@ -296,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_node_is_needed_until_placement_has_left_it_too() {
-        let removing = StoreView { drain_left: 3, drain_from: 9, ..store(2, "leaving") };
+        let removing = StoreView { peers: 3, drain_left: 3, drain_from: 9, ..store(2, "leaving") };
         let view = |stores: &[StoreView], members: &[u64]| ViewResponse {
             stores: stores.to_vec(),
             member_store_ids: members.to_vec(),
@@ -304,9 +305,11 @@ mod tests {
         };
         let left = |view: &ViewResponse| what_is_left(view, 2).unwrap();
         assert_eq!(left(&view(&[store(1, "well"), removing], &[1, 2, 3])), Left::Replicas { left: 3, from: 9 });
+        assert_eq!(left(&view(&[store(2, "leaving")], &[1, 2, 3])), Left::Placement);
         assert_eq!(left(&view(&[store(2, "gone")], &[1, 2, 3])), Left::Placement);
         assert_eq!(left(&view(&[store(2, "gone")], &[1, 3, 4])), Left::Nothing);
         assert!(what_is_left(&view(&[], &[1]), 2).is_err());
+        assert!(what_is_left(&view(&[store(2, "well")], &[1]), 2).is_err(), "the removal was cancelled");
     }
 
     #[test]

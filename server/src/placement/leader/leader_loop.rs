@@ -265,6 +265,11 @@ impl<E: Engine> LeaderLoop<E> {
             let tick = scheduler.tick(state, now_ms, &mut || peer_ids.take(next_id));
             durable.next_steps.extend(leader.responses(tick.next_steps));
             for command in tick.commands {
+                // A node that still votes in placement's own group must keep running, so its removal is not over.
+                if matches!(command, Command::SetTombstone(store) if self.placement.has_voter_on(&leader.state, store))
+                {
+                    continue;
+                }
                 if let Err(refusal) = leader.state.decide(command, now_ms, batch) {
                     warn!(self.placement.inner.log, "a scheduler command was rejected"; "why" => %refusal);
                 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nokv_engine::Engine;
 use nokv_placement::members::{Availability, Candidate, Group, MEMBERS_MIN, MemberStep};
 use nokv_placement::schedule::Condition;
-use nokv_placement::state::{Command, EventKind, Reply, StoreRecord};
+use nokv_placement::state::{Command, EventKind, Reply, State, StoreRecord};
 use nokv_proto::metapb::{Peer, PeerRole, StoreState};
 use nokv_proto::nokvpb::Problem;
 use nokv_raftstore::{
@@ -81,6 +81,13 @@ impl<E: Engine> Placement<E> {
                     "step" => step, "why" => %why);
             }
         }
+    }
+
+    /// True if the store's node hosts a voter of placement's group.
+    pub(super) fn has_voter_on(&self, state: &State, store: StoreId) -> bool {
+        let peer = self.inner.raftstore.region(PLACEMENT_REGION).and_then(|it| it.state.region.peer_on(store).copied());
+        peer.is_some_and(|peer| peer.role() != PeerRole::Learner)
+            && state.store(store).is_some_and(|record| record.label(HOSTS_LABEL).is_some())
     }
 
     /// Records an event if the voters have changed since this leader's last look.
@@ -191,6 +198,11 @@ fn problem(group: &Group) -> Option<String> {
     }
     if voters != target {
         return Some(format!("placement is on {}; it is moving to {}", listed(voters), listed(target)));
+    }
+    let leaving = group.candidates.iter().filter(|it| it.availability == Availability::Removing);
+    let leaving = Vec::from_iter(leaving.map(|it| it.store).filter(|store| voters.contains(store)));
+    if !leaving.is_empty() {
+        return Some(format!("placement cannot leave {}, because no successor is reachable", listed(leaving)));
     }
     let votes = |store: u64| voters.contains(&StoreId(store));
     let behind = group.peers.iter().filter(|peer| votes(peer.store_id) && !group.caught_up.contains(&PeerId(peer.id)));

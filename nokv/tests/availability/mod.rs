@@ -3,6 +3,7 @@
 
 mod addresses;
 mod backup;
+mod blocking_pop;
 mod cluster;
 mod consistency;
 mod disks;

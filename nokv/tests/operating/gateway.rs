@@ -337,3 +337,43 @@ fn others_reach_it_only_if_it_is_opened() {
     let (code, _, said) = run(&["gateway", "--cluster", "127.0.0.1:1", "--redis", "0.0.0.0:0"]);
     assert!(code == 2 && said.contains("--open"), "{code} {said}");
 }
+
+#[test]
+fn a_client_that_is_still_writing_gets_the_last_replies() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::start(&node);
+    // More than the sockets' buffers hold. A busy machine may need more than one attempt to send it in time.
+    let commands = format!("QUIT\r\n{}", "PING\r\n".repeat(3 << 20));
+    let mut connection = harness::until("the gateway reads all input", || {
+        let mut connection = gateway.connect();
+        connection.0.get_mut().write_all(commands.as_bytes()).map(|()| connection)
+    });
+    assert_eq!(connection.replies(2), "+OK ");
+}
+
+#[test]
+fn a_connection_ends_if_the_cluster_cannot_check_its_login() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--status-addr", "off"]);
+    let gateway = Gateway::with(&node, &["--timeout", "1"]);
+    let mut connection = gateway.connect();
+    node.kill();
+    assert!(connection.ask("AUTH shop any\r\nPING").starts_with("-TRYAGAIN"));
+    assert_eq!(connection.reply(), "");
+}
+
+#[test]
+fn a_connection_ends_when_its_deleted_account_is_created_again() {
+    let dir = TempDir::new().unwrap();
+    let node = Node::start(dir.path(), &["--http", "127.0.0.1:0"]);
+    let (gateway, web) = (Gateway::start(&node), node.serves("http"));
+    let mut connection = gateway.connect();
+    connection.expect(&[("AUTH shop any", "+OK")]);
+    assert_eq!(harness::request(&web, "DELETE", "/accounts/shop", &[], "").status, 204);
+    harness::until("the deletion is noticed", || connection.ask("GET a").starts_with("-NOAUTH"));
+    connection.expect(&[("PING", "+PONG")]);
+    harness::until("the name is free", || harness::request(&web, "PUT", "/accounts/shop", &[], "").status == 201);
+    assert!(connection.ask("GET a").starts_with("-NOAUTH"));
+    assert_eq!(connection.reply(), "");
+}

@@ -16,7 +16,7 @@ mod earlier_scripts;
 mod embedded;
 mod failover;
 mod feed_growth;
-mod gateway;
+pub(crate) mod gateway;
 mod gateway_collections;
 mod gateway_memory;
 mod gateway_scripts;

@@ -304,3 +304,13 @@ fn a_connection_that_logged_in_without_its_role_ends_when_the_role_returns() {
     until("the end of the connection", || get().is_empty());
     until("a new connection", is_served);
 }
+
+#[test]
+fn a_connection_ends_if_the_gateway_may_not_impersonate_its_certificate() {
+    let (cluster, _) = cluster_with_users(&[]);
+    let flags = ["--redis", "127.0.0.1:0", "--certs-dir", &cluster.certificates.directory()];
+    let gateway = Gateway::with(&cluster.node.as_ref().unwrap().address, &flags);
+    let bob = Tls::load(cluster.certificates.of_user("bob")).unwrap();
+    let replies = talk(Some(&bob), &gateway.redis, &format!("SELECT 3\r\nPING\r\n{REDIS_ENDS}"));
+    assert!(replies.starts_with("-NOPERM") && replies.lines().count() == 1, "{replies}");
+}

@@ -48,7 +48,8 @@ impl Connection {
             let outcome = self.run_once(calls, &mut group).await;
             let Some(outcome) = outcome.transpose() else { continue };
             let replies = outcome.as_ref().map_or_else(std::slice::from_ref, Vec::as_slice);
-            let is_denied = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("NOPERM "));
+            let is_denial = |text: &str| text.starts_with("NOPERM ") || text.starts_with("NOAUTH ");
+            let is_denied = |reply: &Reply| matches!(reply, Reply::Error(text) if is_denial(text));
             if replies.iter().any(is_denied) && Box::pin(self.shared.has_gained_account()).await {
                 // The library connects and logs in again.
                 self.ends = true;

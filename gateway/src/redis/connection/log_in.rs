@@ -68,6 +68,13 @@ impl Connection {
     }
 
     pub(crate) async fn log_in(&mut self, user: Option<&Bytes>, password: &Bytes) -> Result<(), Reply> {
+        let logged_in = self.check_password(user, password).await;
+        // redis-cli ignores a failed `AUTH`, and would go on in the shared database 0 once the cluster is back.
+        self.ends |= logged_in.as_ref().is_err_and(Reply::ends_pipeline);
+        logged_in
+    }
+
+    async fn check_password(&mut self, user: Option<&Bytes>, password: &Bytes) -> Result<(), Reply> {
         if self.session.queue.is_some() {
             return Err(Reply::error("ERR Command not allowed inside a transaction"));
         }
@@ -130,7 +137,7 @@ impl Connection {
                 // No password was wrong: the cluster says what is.
                 let logged_in = Box::pin(self.home.of_token(client, (token.shown(), &name), None)).await;
                 // The command may be a `SELECT`. A library that ignores its failure would go on in database 0.
-                self.ends |= matches!(&logged_in, Err(KvError::Client(error)) if error.is_retryable());
+                self.ends |= logged_in.is_err();
                 self.become_user(logged_in.map_err(shown)?.ok_or_else(wrong)?);
                 Ok(())
             }
@@ -287,11 +294,17 @@ impl Shared {
         logged_in
     }
 
-    /// True if the user logged in while its account was forbidden to it, and a new login would select that account.
+    /// True if the same login would now select another account: the account was created again, or was forbidden to the
+    /// user at the time of the login.
     pub(super) async fn has_gained_account(&self) -> bool {
-        let is_shared = |login: &&Login| login.id == AccountId::NONE && login.user.as_ref() == Some(&login.account);
-        let Some(login) = self.login.as_ref().filter(is_shared) else { return false };
+        let Some(login) = &self.login else { return false };
         if login.seen.lock().is_some_and(|seen| seen.elapsed() < WAITS.trusted) {
+            return false;
+        }
+        if login.id != AccountId::NONE {
+            return matches!(find(self.gateway.client(), &login.account).await, Ok(Some(id)) if id != login.id);
+        }
+        if login.user.as_ref() != Some(&login.account) {
             return false;
         }
         let has_gained = matches!(find_own(self.gateway.client(), &login.account).await, Ok(Some(_)));

@@ -58,6 +58,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const ROLE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// How long `INFO` then waits for the numbers of keys.
 const COUNTS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Time for which input is discarded after the last reply.
+const LINGER_MAX: Duration = Duration::from_secs(1);
 /// Requests that are received while the client does not read its replies.
 const PIPELINE_BYTES_MAX: usize = 128 << 20;
 /// Size of a buffer above which it is released after use.
@@ -128,9 +130,15 @@ impl Connection {
 
     /// Serves it until it ends, or until `stopped` turns true and all that has come is answered.
     pub(super) async fn run(mut self, socket: Stream, requests: Requests, stopped: &mut watch::Receiver<bool>) {
+        let mut wire = Wire { socket, input: Input::new(), requests };
         // An error of the socket is the other side's going away.
-        let _ = self.serve(&mut Wire { socket, input: Input::new(), requests }, stopped).await;
+        let served = self.serve(&mut wire, stopped).await;
         self.shared.sessions.end(&self.session);
+        if served.is_ok() {
+            // Closing a socket to which the client still writes resets the connection. The client then discards the
+            // replies that it has not read, and may resend commands that were executed.
+            let _ = tokio::time::timeout(LINGER_MAX, tokio::io::copy(&mut wire.socket, &mut tokio::io::sink())).await;
+        }
     }
 
     async fn serve(&mut self, wire: &mut Wire, stopped: &mut watch::Receiver<bool>) -> io::Result<()> {

@@ -115,6 +115,7 @@ impl Connection {
         let began = Instant::now();
         if let Some(mut look) = call.look() {
             let reply = self.run_single(&mut look, Group::Pipeline).await;
+            let reply = self.shared.await_placement(reply).await;
             if is_unserved(&reply) {
                 return Some(reply);
             }
@@ -191,7 +192,7 @@ impl Shared {
     /// the client has left by then.
     async fn look(self: &Arc<Self>, call: &Call, has_left: impl FnOnce() -> bool) -> Option<Reply> {
         let Some(look) = call.look() else { return Some(Reply::NilArray) };
-        let (reply, is_there) = match self.run_one_call(look).await {
+        let (reply, is_there) = match self.await_placement(self.run_one_call(look).await).await {
             Reply::Integer(0) => return Some(Reply::NilArray),
             Reply::Integer(_) => {
                 if has_left() {
@@ -206,6 +207,14 @@ impl Shared {
             Reply::Error(text) if text.starts_with("WRONGTYPE") && !(is_there && call.is_move()) => Reply::NilArray,
             _ => reply,
         })
+    }
+
+    /// Returns the reply of a look. If there is an element, first waits for a timestamp, which the write will need too.
+    async fn await_placement(&self, look: Reply) -> Reply {
+        match look {
+            Reply::Integer(1..) => self.gateway.client().timestamp().await.map_or_else(|it| self.failed(&it), |_| look),
+            _ => look,
+        }
     }
 
     async fn run_one_call(self: &Arc<Self>, call: Call) -> Reply {

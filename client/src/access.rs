@@ -115,8 +115,9 @@ impl Client {
     /// As [`Client::edit_access`].
     #[doc(hidden)]
     pub async fn access_followed(&self) -> Result<()> {
-        let (mut budget, following) = (self.budget("access control change"), Following::default());
-        while !following.is_over(self.access(&mut budget).await?).await {}
+        // The timeout applies to each poll, because the wait may be longer than the timeout.
+        let following = Following::default();
+        while !following.is_over(self.access(&mut self.budget("access control change")).await?).await {}
         Ok(())
     }
 

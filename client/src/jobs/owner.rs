@@ -92,6 +92,12 @@ impl Owner {
 
     /// Claims the job, and returns its checkpoint. It waits out the lease of a dead owner; `None` if a live one has it.
     pub async fn acquire(&self) -> Option<Bytes> {
+        self.acquire_while(|| std::future::ready(true)).await
+    }
+
+    /// As [`Owner::acquire`], but stops waiting once `is_needed` returns false. A claim after the other owner has
+    /// finished would create a second job.
+    pub async fn acquire_while<F: Future<Output = bool>>(&self, is_needed: impl Fn() -> F) -> Option<Bytes> {
         let (until, mut backoff) = (Instant::now() + Duration::from_millis(LEASE_MS) + RENEWAL, Backoff::default());
         loop {
             let OwnJobResponse { job, accepted } = self.claim(State::Running).await.unwrap_or_default();
@@ -105,6 +111,9 @@ impl Owner {
                 return None;
             }
             backoff.wait().await;
+            if !is_needed().await {
+                return None;
+            }
         }
     }
 

@@ -98,7 +98,9 @@ pub(super) async fn subscribe(
 }
 
 fn event_stream(body: Body) -> Response {
-    ([(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")], body).into_response()
+    // Without the last header, nginx holds the events back until its buffer is full.
+    ([("content-type", "text/event-stream"), ("cache-control", "no-store"), ("x-accel-buffering", "no")], body)
+        .into_response()
 }
 
 /// For the request of an `EventSource`, its last event id, which may be empty.

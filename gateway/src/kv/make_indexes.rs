@@ -125,7 +125,11 @@ pub(crate) async fn finish_indexes(client: &Client, name: &BucketName, log: &Log
         let Some(bucket) = read_record(client, name).await?.filter(|_| !client.is_standby()) else { return Ok(()) };
         let Some(index) = bucket.indexes.iter().find(|index| is_unfinished(index)).cloned() else { return Ok(()) };
         let job = job_of(client, &bucket, &index);
-        let Some(checkpoint) = job.acquire().await else { return Ok(()) };
+        let is_same = |it: &Index| (it.id, it.state) == (index.id, index.state);
+        let is_needed = || async {
+            read_record(client, name).await.ok().flatten().is_some_and(|it| it.indexes.iter().any(is_same))
+        };
+        let Some(checkpoint) = job.acquire_while(is_needed).await else { return Ok(()) };
         let (start, end) = bucket.layout.space.prefix_range(&[]);
         let left = ScanRange { start: if start < checkpoint && checkpoint < end { checkpoint } else { start }, end };
         let build = Build { client, job: &job, bucket, index: &index, left, keys: 0, log };

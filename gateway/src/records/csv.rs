@@ -82,7 +82,7 @@ impl CsvReader {
                         *key = header.doubtful_key(&row, &rows.are_quoted).map(with_line);
                     }
                     if let [_, _, repeated @ None] = &mut self.doubts {
-                        *repeated = header.is_repeated_by(&row).then(|| with_line(repeated_header(options)));
+                        *repeated = header.doubtful_row(&row, options).map(with_line);
                     }
                     record = Some(header.record(row, &rows.are_quoted, options)?);
                 }
@@ -191,6 +191,12 @@ fn with_header_advice(error: &InvalidFile, options: &Options) -> InvalidFile {
     format!("{error}. If this line is not the header, use {skip} or {columns}").into()
 }
 
+/// True if `cell` is the column name `name`. A byte-order mark in the middle of the input hides the opening quote.
+fn is_name(cell: &str, name: &str) -> bool {
+    let cell = cell.strip_prefix('\u{feff}').map_or(cell, |rest| rest.trim_matches('"'));
+    name.trim().eq_ignore_ascii_case(cell.trim())
+}
+
 /// The row is not skipped, because it may be data: `key,value` is a valid pair.
 fn repeated_header(options: &Options) -> String {
     let advice =
@@ -232,13 +238,22 @@ impl Header {
         Ok(Self { cells: row, is_export: true, ..header })
     }
 
-    /// True if `row` is the header again, as in concatenated files. A byte-order mark there hides the opening quote.
+    /// True if `row` is the header again, as in concatenated files.
     fn is_repeated_by(&self, row: &[String]) -> bool {
-        let is_same = |(name, cell): (&String, &String)| {
-            let cell = cell.strip_prefix('\u{feff}').map_or(cell.as_str(), |rest| rest.trim_matches('"'));
-            name.trim().eq_ignore_ascii_case(cell.trim())
-        };
-        row.len() >= self.names.len() && self.cells.iter().zip(row).all(is_same)
+        row.len() >= self.names.len() && self.cells.iter().zip(row).all(|(name, cell)| is_name(cell, name))
+    }
+
+    /// The warning for a row that looks like the header of a concatenated file. The row may still be data.
+    fn doubtful_row(&self, row: &[String], options: &Options) -> Option<String> {
+        let is_in_row = |name: &String| row.iter().any(|cell| is_name(cell, name));
+        if self.is_repeated_by(row) {
+            return Some(repeated_header(options));
+        }
+        self.cells.iter().all(is_in_row).then(|| {
+            "the row repeats the header in another order, so the rows after it may be stored under wrong keys and \
+             fields; load concatenated files one by one"
+                .to_owned()
+        })
     }
 
     /// Refuses a quoted cell that may be whole rows between two stray quotes: many programs that write tabs or bars

@@ -27,6 +27,7 @@ impl Events {
         let mut events = Events(BufReader::new(stream), String::new());
         let head = events.block().unwrap().join("\n");
         assert!(head.contains(" 200 ") && head.contains("text/event-stream"), "{head}");
+        assert!(head.contains("x-accel-buffering: no"), "{head}");
         events
     }
 

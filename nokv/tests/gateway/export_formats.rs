@@ -243,6 +243,7 @@ fn a_repeated_header_is_stored_with_a_warning() {
     for (flag, file, line) in [
         ("key=id", "id,name\n1,Ann\nid,name\n", 3),
         ("key=id", "\u{feff}\"id\",\"name\"\n1,Ann\n\u{feff}\"id\",\"name\"\n", 3),
+        ("key=id", "id,name\n1,Ann\nname,id\n", 3),
         ("columns=key,value", "Key,Value\n3,Cy\n", 1),
     ] {
         let (entries, warnings) = read_with(&[flag], file.as_bytes()).unwrap();

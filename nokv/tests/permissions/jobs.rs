@@ -54,3 +54,13 @@ async fn a_job_is_owned_by_one_writer_of_its_keys_at_a_time() {
     assert!(cluster.refuses("bob", "job list").contains("lacks the monitor right"));
     assert!(cluster.refuses("bob", &format!("job cancel {id}")).contains("lacks the admin right"));
 }
+
+#[tokio::test]
+async fn waiting_for_a_job_that_its_owner_finishes_creates_no_second_job() {
+    let cluster = Cluster::start();
+    // Work goes on without a job until placement has a leader.
+    cluster.add_users();
+    let [first, second] = ["bob", "ann"].map(|user| cluster.client(user).job_owner(job(Kind::IndexBuild, "a", "b")));
+    first.acquire().await.unwrap();
+    assert_eq!(second.acquire_while(|| async { !first.finish("").await }).await, None);
+}

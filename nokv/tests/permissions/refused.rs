@@ -5,6 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use nokv_client::{Client, Error, Options, Tls, Token};
+use nokv_proto::accesspb::access_change::Change;
+use nokv_proto::accesspb::{AccessTable, Role};
 use nokv_transport::tls::{CertFiles, Protocol, dial};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -188,4 +190,21 @@ async fn a_stream_ends_to_be_served_with_its_token() {
     cluster.does("ann", "token revoke ci");
     let refused = until_async("a refusal", async || client.raw_get("a").await.err().ok_or("it is served")).await;
     assert!(refused.to_string().contains("authentication failed"), "{refused}");
+}
+
+/// A gateway waits like this before it returns the token of a new account.
+#[tokio::test]
+async fn the_wait_for_an_access_change_may_be_longer_than_the_timeout() {
+    let cluster = Cluster::start();
+    let (tls, deadline) = (Tls::load(cluster.certificates.of_user("ann")).ok(), Duration::from_millis(400));
+    let address = cluster.node.as_ref().unwrap().address.clone();
+    let client = Client::connect_to_cluster([address], Options { tls, deadline, ..Options::default() });
+    let mut roles = 0..;
+    until_async("a wait outlasts the timeout", async || {
+        let role = Role { name: format!("role{}", roles.next().unwrap()), ..Role::default() };
+        let create = |table: &AccessTable| (!table.roles.contains(&role)).then(|| Change::PutRole(role.clone()));
+        let (is_created, began) = (client.edit_access(create).await.is_ok(), Instant::now());
+        is_created && client.access_followed().await.is_ok() && began.elapsed() > deadline
+    })
+    .await;
 }

@@ -460,3 +460,33 @@ async fn a_date_is_rejected_and_reported_while_timestamps_are_ahead_of_the_clock
     assert!(node.run(&["doctor"]).1.contains("warning: clock: timestamps are 8 hours ahead"));
     assert!(node.run(&words("backup status")).2.contains("timestamps are 8 hours ahead"));
 }
+
+#[test]
+fn the_schedule_makes_a_backup_after_a_gap_in_the_log() {
+    let (dir, path) = site();
+    let first = start(&dir, "first", &[]);
+    does(&first, &enable(&path));
+    until_logged(&first, put(&first, "a"));
+    does(&first, "backup log stop");
+    fs::remove_dir_all(format!("{path}/log")).unwrap();
+    put(&first, "b");
+    does(&first, &enable(&path));
+    until("a second backup", || complete(&first).len() == 2);
+    drop(first);
+
+    let second = start(&dir, "second", &[]);
+    notes(&second, &format!("restore {path}"));
+    assert_eq!(keys(&second), ["a", "b"]);
+}
+
+#[test]
+fn enable_keeps_the_log_running_if_a_node_cannot_use_the_same_location() {
+    let (dir, path) = site();
+    let (first, key) = (start(&dir, "first", &[]), dir.path().join("key"));
+    does(&first, &enable(&path));
+    fs::write(&key, "5".repeat(64)).unwrap();
+    let _second = start(&dir, "second", &["--join", &first.address, "--backup-key-file", key.to_str().unwrap()]);
+    let (code, _, error) = first.run(&words(&format!("{} --take-over", enable(&path))));
+    assert!(code == 1 && error.contains("store "), "{code}: {error}");
+    assert_eq!(first.json(&words("backup status"))["log_state"], "running");
+}

@@ -41,6 +41,21 @@ fn a_bucket_may_demand_checksums_and_new_keys_and_hold_folder_objects() {
     refuses(&node, "restore", "NoSuchBucket: gone; the credentials were not reloaded");
 }
 
+#[test]
+fn an_archived_backup_does_not_stop_newer_backups() {
+    static ARCHIVED: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+    let (dir, s3) = (TempDir::new().unwrap(), S3::start());
+    let node = s3.node(dir.path());
+    put(&node, "k");
+    ARCHIVED.get_or_init(|| format!("/{}/manifest", does(&node, "backup create")["id"]));
+    s3.rule(|head| {
+        (head.starts_with("GET") && head.contains(ARCHIVED.get()?)).then(|| error(403, "InvalidObjectState", ""))
+    });
+    does(&node, "backup create");
+    let listed = node.run(&["backup", "list"]).1;
+    assert!(listed.contains("damaged") && listed.contains("complete"), "{listed}");
+}
+
 /// The services that give out credentials, and a bucket with a folder for each of them.
 fn cloud(head: &str) -> Option<(u16, String)> {
     let fields = |id| [("AccessKeyId", id), ("SecretAccessKey", "hidden"), ("Expiration", "2200-01-01T00:00:00Z")];

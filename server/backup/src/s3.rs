@@ -115,6 +115,8 @@ impl Request<'_> {
         let is_permanent = [401, 403, 404, 501, 507].into_iter().any(has_status)
             || has_code(error, &["InvalidRequest", "InvalidArgument", "MissingContentMD5"]);
         match error {
+            // The object is in an archive class. The other files of the location can still be read.
+            _ if has_code(error, &["InvalidObjectState"]) => Error::damaged(self.name, reason),
             NotFound { .. } | PermissionDenied { .. } | Unauthenticated { .. } => {
                 Error::unusable(self.name, format!("the S3 server refused access: {reason}"))
             }

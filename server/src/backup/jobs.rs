@@ -33,6 +33,15 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
 const PROBE_EVERY: Duration = Duration::from_secs(30);
 const PROBE_AGAIN: Duration = Duration::from_secs(5);
 
+/// The values whose change can make a backup due at once. Those of the log are 0 unless it runs in the job's location.
+#[derive(Clone, Copy)]
+struct Origins {
+    generation: u64,
+    log_start: u64,
+    /// Changes with every start of the log, even if the log is continued.
+    log_task: u64,
+}
+
 pub(super) const KINDS: [Kind; 3] = [Kind::Backup, Kind::BackupSchedule, Kind::AutomaticBackup];
 
 struct BackupJob<'a, E: Engine> {
@@ -159,13 +168,13 @@ impl<E: Engine> BackupJob<'_, E> {
         let mut pause_s = RETRY_S;
         loop {
             self.context.await_recovery().await?;
-            let (generation, log_start) = self.origins()?;
-            let newest = self.turn(self.coordinator.follow(schedule, log_start)).await?;
+            let origins = self.origins()?;
+            let newest = self.turn(self.coordinator.follow(schedule, origins.log_start)).await?;
             // Also after a failure, whose cause may be a full location.
             turned.notify_one();
             let Some((id, is_new)) = newest else {
                 let pause = Duration::from_secs(schedule.every_s.min(RETRY_S));
-                let _ = timeout(pause, self.await_origins((generation, log_start), u64::MAX)).await;
+                let _ = timeout(pause, self.await_origins(origins, u64::MAX)).await;
                 continue;
             };
             self.context.progress(format!("backup {id} is complete"));
@@ -180,26 +189,26 @@ impl<E: Engine> BackupJob<'_, E> {
             let is_doubted = tokio::select! {
                 biased;
                 doubted = doubt => doubted.is_ok(),
-                () = self.await_origins((generation, log_start), id) => false,
+                () = self.await_origins(origins, id) => false,
             };
             // Steady range deletions spoil every replacement too.
             pause_s = if is_doubted { pause_s.saturating_mul(2).min(schedule.every_s) } else { RETRY_S };
         }
     }
 
-    /// The cluster's generation, and the start of the log in this location or 0. A new one needs a backup at once.
-    fn origins(&self) -> Result<(u64, u64)> {
+    fn origins(&self) -> Result<Origins> {
         let placement = &self.context.placement;
-        let log_start = placement.running_log_in(&self.coordinator.location)?.map_or(0, |task| task.start_ts);
-        Ok((placement.read_state(|state| state.lineage().generation())?, log_start))
+        let log = placement.running_log_in(&self.coordinator.location)?.unwrap_or_default();
+        let generation = placement.read_state(|state| state.lineage().generation())?;
+        Ok(Origins { generation, log_start: log.start_ts, log_task: log.id })
     }
 
     /// Returns when there is a later origin than the `known` ones, or the log has started after the backup `id`.
-    async fn await_origins(&self, known: (u64, u64), id: u64) {
+    async fn await_origins(&self, known: Origins, id: u64) {
+        let is_later = |now: Origins| now.generation != known.generation || now.log_task > known.log_task;
         loop {
             sleep(LOOK).await;
-            if id < known.1 || self.origins().is_ok_and(|(generation, start)| generation != known.0 || start > known.1)
-            {
+            if id < known.log_start || self.origins().is_ok_and(is_later) {
                 return;
             }
         }
@@ -263,7 +272,12 @@ impl<E: Engine> BackupJob<'_, E> {
         loop {
             sleep(Duration::from_secs(pause_s)).await;
             let state = self.coordinator.storage.state(id).await;
-            let is_whole = matches!(state, Ok(Some(State::Complete(it))) if !it.overlapped);
+            let is_whole = match state {
+                Ok(Some(State::Complete(it))) if !it.overlapped => {
+                    self.coordinator.storage.has_log_gap_after(it.cluster_id, id).await != Ok(true)
+                }
+                _ => false,
+            };
             if !is_whole || self.context.current().is_ok_and(|job| !job.unrestorable.is_empty()) {
                 return;
             }

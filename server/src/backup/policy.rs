@@ -56,10 +56,13 @@ impl<E: Engine> BackupService<E> {
         coordinator.storage.newest(&|_| true).await?;
         let owner = self.owner(coordinator)?;
         let history = owner.check(take_over, schedule.is_policy).await?;
-        // The log that is running elsewhere is about to be stopped, so its successor must be able to start.
-        let log = owner.placement.log_backup()?;
-        if schedule.is_policy && log.is_some_and(|task| !task.stopped && task.target != coordinator.location) {
-            owner.check_stores().await?;
+        // A running log may be about to be stopped, so its successor must be able to start.
+        if let Some(log) = owner.placement.log_backup()?.filter(|task| schedule.is_policy && !task.stopped) {
+            match owner.check_stores().await {
+                // The owner of a full location must be able to shorten its retention.
+                Err(BackupError::Storage(error)) if error.needs_operator() && log.target == coordinator.location => {}
+                checked => checked?,
+            }
         }
         Ok(history)
     }

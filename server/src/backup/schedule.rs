@@ -156,9 +156,10 @@ impl Coordinator<'_> {
         Ok((newest, is_due))
     }
 
-    /// True if the backup `id` lacks a file, or has overlapped a range deletion that no log makes up for.
+    /// True if the backup `id` lacks a file, is followed by a gap in the log, or has overlapped a range deletion that
+    /// no log makes up for.
     async fn is_unusable(&self, id: u64, now: &Run) -> Result<bool> {
-        if self.defect_of(id).await?.is_some() {
+        if self.defect_of(id).await?.is_some() || self.storage.has_log_gap_after(now.cluster_id, id).await? {
             return Ok(true);
         }
         let from = self.storage.manifest(id).await?.consistent_from();

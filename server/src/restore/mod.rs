@@ -135,9 +135,10 @@ pub trait Cluster: Sync {
 
 impl From<nokv_backup::Error> for RestoreError {
     fn from(error: nokv_backup::Error) -> Self {
+        let is_data = |file: &str| file.starts_with("log/") || file.contains("/data/");
         if error.is_retryable() && !error.needs_operator() {
             Self::Unavailable(error.to_string())
-        } else if matches!(&error, nokv_backup::Error::NotFound { file } if file.starts_with("log/")) {
+        } else if matches!(&error, nokv_backup::Error::NotFound { file } if is_data(file)) {
             Self::Refused(format!("{error}; put the file back, or restore to a time that `nokv backup list` shows"))
         } else {
             Self::Refused(error.to_string())

@@ -82,7 +82,7 @@ previous_release() {
   [[ -z ${NOKV_OLD_BIN:-} ]] || { echo "$NOKV_OLD_BIN" && return; }
   if [[ ! -x $tree/target/debug/nokv ]]; then
     mkdir -p "$tree" && git archive "$PREVIOUS_RELEASE" | tar -x -C "$tree" &&
-      (cd "$tree" && cargo build --locked --package nokv --bin nokv --target-dir target >&2) || return 1
+      CARGO_TARGET_DIR=$tree/target "$tree/scripts/cargo.sh" build --locked --package nokv --bin nokv >&2 || return 1
   fi
   echo "$tree/target/debug/nokv"
 }

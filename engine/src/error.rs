@@ -21,6 +21,9 @@ fn explain_disk(cause: &str) -> String {
     if is_out_of_files(cause) {
         return format!("{cause}; raise the limit of open files (ulimit -n, LimitNOFILE), and start the node again");
     }
+    if cause.contains("Permission denied") {
+        return format!("{cause}; make the node's user the owner of all files (chown -R), and start the node again");
+    }
     format!("disk failed: {cause}; stop this node, repair the disk or free space, and start it again")
 }
 

@@ -139,13 +139,15 @@ mod tests {
     #[test]
     fn the_advice_fits_the_cause() {
         let refused = |reason: &str| Error::Refused { address: "store".into(), reason: reason.into() };
-        let last = "this port requires TLS".to_owned();
+        let unavailable =
+            |last: &str| Error::Unavailable { operation: "get", waited: Duration::ZERO, last: last.into() };
         for (error, advice) in [
             (refused("[disk_full] x"), "add disk space"),
             (refused("[timestamp_in_future] x"), "in the past"),
             (refused("[unauthenticated] x"), "expired"),
             (refused("[permission_denied] x"), "role grant"),
-            (Error::Unavailable { operation: "get", waited: Duration::ZERO, last }, "--certs-dir"),
+            (unavailable("this port requires TLS"), "--certs-dir"),
+            (unavailable("invalid peer certificate: certificate expired: verification time 2"), "create-node"),
         ] {
             let failure = Failure::from(error);
             assert!(failure.advice.as_ref().unwrap().contains(advice), "{failure:?}");

@@ -10,6 +10,8 @@ pub(super) const RUN_INIT: &str = "the node has not joined a cluster yet; for a 
                                    otherwise check the node's --join list and its log";
 const OMIT_TLS: &str = "the node does not use TLS; omit --certs-dir and --ca-path and unset NOKV_CERTS_DIR and \
                         NOKV_CA_PATH, or start the node with --certs-dir";
+const RENEW: &str = "check this machine's clock; renew the node's certificate with \
+                     `nokv cert create-node --overwrite`, and copy the files to the node";
 const ALLOW_TOKENS: &str = "to authenticate with a token alone, start the nodes with --tls-client-auth optional; \
                             otherwise specify a client certificate with --certs-dir";
 
@@ -24,6 +26,7 @@ pub(super) fn connection_advice(cause: &str) -> Option<&'static str> {
         (released::requires_tls(cause), USE_TLS),
         (released::lacks_tls(cause), OMIT_TLS),
         (released::requires_certificate(cause), ALLOW_TOKENS),
+        (released::has_expired_certificate(cause), RENEW),
         (released::awaits_init(cause), RUN_INIT),
     ];
     mistakes.into_iter().find_map(|(applies, advice)| applies.then_some(advice))

@@ -16,6 +16,7 @@ use nokv_transport::{AddressBook, StoreId};
 use slog::{Logger, warn};
 
 use super::consistency::Parts;
+use super::disk_watch::Anchor;
 use super::formation::Formation;
 use super::handshaker::Handshaker;
 use super::identity::Identifying;
@@ -27,6 +28,7 @@ use super::{NodeError, NodeOptions, embedded, layout};
 pub(super) struct OpenDirectory {
     engine: RocksEngine,
     log: Arc<dyn RaftLog>,
+    anchor: Anchor,
     /// Of a directory that was used without a server.
     embedded: Option<EmbeddedRecord>,
     /// A region of it has taken part in replication.
@@ -37,6 +39,7 @@ pub(super) struct OpenDirectory {
 pub(super) struct Disk {
     pub(super) engine: RocksEngine,
     pub(super) log: Arc<dyn RaftLog>,
+    pub(super) anchor: Anchor,
     /// Of its bootstrap, or of the topology file.
     pub(super) regions: Vec<Region>,
     /// Where the stores listen.
@@ -81,8 +84,10 @@ impl OpenDirectory {
         let (engine, (Parts { log, has_history, .. }, embedded)) =
             RocksEngine::open_checked(&options.workdir, &options.rocks, check)?;
         let log = FileRaftLog::resume(log, &FileLogOptions::default(), engine.clone())?;
+        let anchor =
+            Anchor::open(&workdir).map_err(|error| refuse(format!("cannot open its IDENTITY file: {error}")))?;
         options.workdir = workdir;
-        Ok(Self { engine, log: Arc::new(log), embedded, has_history })
+        Ok(Self { engine, log: Arc::new(log), anchor, embedded, has_history })
     }
 
     /// Finds out whose it is, and gives a new one its identity and its regions; `options.store` is known afterwards.
@@ -97,7 +102,7 @@ impl OpenDirectory {
         address: SocketAddr,
         logger: &Logger,
     ) -> Result<Disk, NodeError> {
-        let Self { engine, log, embedded, has_history } = self;
+        let Self { engine, log, anchor, embedded, has_history } = self;
         // What it holds becomes the first region's.
         let to_take_over = embedded.filter(|record| !record.serves);
         if let (Some(record), Some(oracle), true) = (&to_take_over, oracle, options.tso.is_some()) {
@@ -116,6 +121,8 @@ impl OpenDirectory {
         let describe = |store| myself(options, store, address);
         let identifying = Identifying { options, link, formation, interim, describe, book: &book, log: logger };
         let ident = identifying.identify(&engine).await?;
+        // The node may have waited for its cluster.
+        anchor.check()?;
         options.store = ident.store;
         let was_interrupted = formation.is_listed() && !has_history && has_first_region(&engine, ident.store)?;
         if formation.founding().is_some() || was_interrupted {
@@ -149,7 +156,7 @@ impl OpenDirectory {
             addresses.keep(others.map(|(store, address)| (store, address.to_string())).collect())?;
         }
         let timestamps_from_ms = embedded.map_or(0, |record| record.bound_ms);
-        Ok(Disk { engine, log, regions, book, addresses, is_new, timestamps_from_ms })
+        Ok(Disk { engine, log, anchor, regions, book, addresses, is_new, timestamps_from_ms })
     }
 }
 

@@ -2,11 +2,12 @@
 //! stores hear of it: what is left is for deleting, for ending what was begun, and for a restart.
 //!
 //! RocksDB waits by itself for space where a compaction has found none, and lets its writers wait meanwhile, without an
-//! end. A node that stands so would go on leading and answer nobody: it stops instead. So does a
-//! node whose directory was deleted or replaced: its writes would go into files that no restart finds.
+//! end. A node that stands so would go on leading and answer nobody: it stops instead.
+//!
+//! A node also stops if its directory was deleted or replaced, because no restart would find its writes.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use nokv_server::disk_space::{RESERVE_BYTES_MIN, default_reserve, disk_space};
 use slog::{Logger, info, warn};
 use tokio::time::sleep;
 
-use super::{NodeOptions, OnFatal};
+use super::{NodeError, NodeOptions, OnFatal};
 
 const POLL: Duration = Duration::from_secs(1);
 /// Looks in a row at which no write gets through, before the node gives up: as long as a write is waited for.
@@ -38,11 +39,35 @@ fn room_to_shrink(free_bytes: u64, reserve_bytes: u64) -> u64 {
     free_bytes.saturating_sub((reserve_bytes / 2).min(RESERVE_BYTES_MIN))
 }
 
-/// False if `path` certainly no longer names the open file.
-fn is_at(open: &File, path: &Path) -> bool {
-    match (open.metadata(), path.metadata()) {
-        (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
-        (_, named) => !named.is_err_and(|error| error.kind() == ErrorKind::NotFound),
+/// The limit for all Raft logs, so that the entries kept for an absent node cannot fill a small disk. The log's files
+/// take up to three times as much. A file system that does not report its size gets no lower limit.
+fn log_limit(disk_bytes: u64) -> u64 {
+    if disk_bytes == 0 { u64::MAX } else { disk_bytes / 16 }
+}
+
+/// An open file of the data directory, which shows whether the directory's path still leads to the open database.
+#[derive(Debug)]
+pub(super) struct Anchor {
+    file: File,
+    workdir: PathBuf,
+}
+
+impl Anchor {
+    /// RocksDB never replaces this file. The directory itself remains if it is a mount point.
+    const FILE: &str = "IDENTITY";
+
+    pub(super) fn open(workdir: &Path) -> io::Result<Self> {
+        Ok(Self { file: File::open(workdir.join(Self::FILE))?, workdir: workdir.to_owned() })
+    }
+
+    /// Fails if the path certainly no longer names the open file.
+    pub(super) fn check(&self) -> Result<(), NodeError> {
+        let is_there = match (self.file.metadata(), self.workdir.join(Self::FILE).metadata()) {
+            (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),
+            (_, named) => !named.is_err_and(|error| error.kind() == ErrorKind::NotFound),
+        };
+        let reason = "the directory was deleted, emptied or moved".to_owned();
+        if is_there { Ok(()) } else { Err(NodeError::Workdir { path: self.workdir.display().to_string(), reason }) }
     }
 }
 
@@ -62,19 +87,20 @@ impl DiskWatch {
     }
 
     /// Looks until the task is given up.
-    pub(super) async fn run(mut self, raftstore: Raftstore<RocksEngine>, on_fatal: OnFatal, log: Logger) {
-        // RocksDB never replaces this file. The directory itself remains if it is a mount point.
-        let path = self.workdir.join("IDENTITY");
-        let identity = File::open(&path);
+    pub(super) async fn run(
+        mut self,
+        anchor: Anchor,
+        raftstore: Raftstore<RocksEngine>,
+        on_fatal: OnFatal,
+        log: Logger,
+    ) {
         loop {
-            if identity.as_ref().is_ok_and(|open| !is_at(open, &path)) {
-                return on_fatal(&format!(
-                    "the data directory {} was deleted, emptied or moved",
-                    self.workdir.display()
-                ));
+            if let Err(error) = anchor.check() {
+                return on_fatal(&error.to_string());
             }
             let (disk_bytes, free_bytes) = disk_space(&self.workdir);
             let reserve_bytes = self.reserve_bytes.unwrap_or_else(|| default_reserve(disk_bytes));
+            raftstore.limit_logs(log_limit(disk_bytes));
             raftstore.note_room(room_to_shrink(free_bytes, reserve_bytes));
             if self.changes(disk_bytes, free_bytes, reserve_bytes) {
                 raftstore.note_disk(self.is_low);

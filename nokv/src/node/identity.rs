@@ -15,7 +15,7 @@ use nokv_proto::pdpb::{
 use nokv_raftstore::{StoreIdent, load_regions};
 use nokv_server::access::Access;
 use nokv_server::doctor::words::printable;
-use nokv_server::pd_client::{is_a_copy, runs_elsewhere};
+use nokv_server::pd_client::{is_a_copy, occupant, runs_elsewhere};
 use nokv_server::placement::DIRECTORY_HEADER;
 use nokv_transport::{AddressBook, Seldom, StoreId};
 use slog::{Logger, warn};
@@ -220,6 +220,10 @@ impl<D: Fn(StoreId) -> Store> Identifying<'_, D> {
         let store = (self.describe)(ident.store);
         if let Some(elsewhere) = runs_elsewhere(leader, (&ident, 0), &store.address, self.options.tls.as_ref()).await {
             return Err(NotTaken::Refused(NodeError::Joining(is_a_copy(ident.store, &elsewhere))));
+        }
+        if let Some(other) = occupant(leader, &ident, &store.address, self.options.tls.as_ref()).await {
+            let text = format!("store {other} is running at {}; correct --advertise-addr", store.address);
+            return Err(NotTaken::Refused(NodeError::Joining(text)));
         }
         let answer = register(leader, store, ident.directory).await;
         refused(answer.map_err(|status| not_yet(leader, &status))?.header)?;

@@ -342,7 +342,7 @@ impl Startup {
         tasks.spawn(member.formation.keep_calling_founder());
         tasks.spawn(reclaim(raftstore.clone(), log.clone()));
         tasks.spawn(parts.dashboard.clone().record());
-        tasks.spawn(DiskWatch::of(&options).run(raftstore.clone(), on_fatal, log.clone()));
+        tasks.spawn(DiskWatch::of(&options).run(member.disk.anchor, raftstore.clone(), on_fatal, log.clone()));
         tasks.spawn(watch_pressure(raftstore.clone(), log.clone()));
         let memory = MemoryWatch::new(extra.memory_limit_bytes);
         tasks.spawn(memory.clone().run(executor.clone(), log.clone()));

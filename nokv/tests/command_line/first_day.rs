@@ -147,3 +147,16 @@ fn a_variable_selects_the_user_unless_the_flag_does() {
     assert!(put("eve", &[]).unwrap_err().contains("client.eve."));
     assert!(put("", &[]).unwrap_err().contains("several users"));
 }
+
+#[test]
+fn a_node_creates_no_cluster_in_a_directory_that_was_replaced_while_it_waited() {
+    let (folder, address) = (TempDir::new().unwrap(), reserved_address());
+    let workdir = folder.path().join("data");
+    let node = Process::spawn(&mut Node::command(&workdir, &["--addr", &address, "--join", &address]));
+    node.logs("waiting to join");
+    fs::rename(&workdir, folder.path().join("old")).unwrap();
+    Node::start(&workdir, &[]).stop();
+    run(&["cluster", "init", "--addr", &address, "--timeout", "5"]);
+    let (code, log) = node.wait();
+    assert!(code != Some(0) && log.contains("was deleted"), "{log}");
+}

@@ -113,4 +113,6 @@ fn a_low_limit_of_open_files_is_named_at_the_start() {
     assert!(log.lines().any(|line| line.contains("open file limit") && line.contains("200")), "{log}");
     let error = nokv_engine::Error::Disk("IO error: While open a file: Too many open files".to_owned()).to_string();
     assert!(error.contains("ulimit -n") && !error.contains("disk failed"), "{error}");
+    let error = nokv_engine::Error::Disk("raft log 1.log: Permission denied".to_owned()).to_string();
+    assert!(error.contains("chown -R") && !error.contains("disk failed"), "{error}");
 }

@@ -133,6 +133,12 @@ pub fn requires_certificate(failure: &str) -> bool {
     failure.contains("received fatal alert: CertificateRequired")
 }
 
+/// True if a TLS handshake failed because the server's certificate has expired.
+#[must_use]
+pub fn has_expired_certificate(failure: &str) -> bool {
+    failure.contains("invalid peer certificate: certificate expired")
+}
+
 /// True if a node rejects a request because the node has not found a cluster to join.
 #[must_use]
 pub fn awaits_init(failure: &str) -> bool {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::PlacementLink;
 use nokv_proto::errors::released::awaits_init;
+use nokv_proto::nokvpb::NodeReport;
 use nokv_proto::version::Version;
 
 use super::facts::{Facts, Node, Placement, Store, is_unsupported};
@@ -24,7 +25,7 @@ pub(super) fn check(facts: &Facts, findings: &mut Findings) {
     network(facts, findings);
     for (id, node) in facts.nodes() {
         findings.add("clock", Some(id), clock(facts, node));
-        findings.add("certificates", Some(id), certificate(node.report.certificate_expires, facts.cluster_now_ms()));
+        findings.add("certificates", Some(id), certificate(&node.report, facts.cluster_now_ms()));
     }
     findings.add("versions", None, versions(facts));
     failure_domains(facts).into_iter().for_each(|verdict| findings.add("failure-domains", None, verdict));
@@ -95,8 +96,13 @@ fn clock(facts: &Facts, node: &Node) -> Verdict {
     )
 }
 
-fn certificate(expires_s: u64, now_ms: u64) -> Verdict {
+fn certificate(report: &NodeReport, now_ms: u64) -> Verdict {
     const REMEDY: &str = "issue a new one with `nokv cert create-node`; the node reloads it without a restart";
+    let (expires_s, error) = (report.certificate_expires, &report.certificate_error);
+    if !error.is_empty() {
+        let message = format!("the node rejects its new certificate files, including any revocations: {error}");
+        return failure(message, "correct the files; the node reloads them without a restart");
+    }
     if expires_s == 0 {
         return skipped("TLS is off");
     }

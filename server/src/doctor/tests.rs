@@ -130,6 +130,7 @@ const FAULTS: &[Fault] = &[
     ("clock", Warning, |it, at| node(it, at).clock_ahead_ms -= 400 * 86_400_000),
     ("certificates", Warning, |it, at| node(it, at).report.certificate_expires -= 2 * 86_400),
     ("certificates", Failure, |it, at| node(it, at).report.certificate_expires = 1),
+    ("certificates", Failure, |it, at| node(it, at).report.certificate_error = "node.crt: no address".to_owned()),
     ("versions", Warning, |it, at| node(it, at).report.version = "0.3.1".to_owned()),
     ("versions", Warning, |it, _| placement(it).view.cluster_version = "0.2".to_owned()),
     ("failure-domains", Warning, |it, at| node(it, at).report.labels = zone((at + 1) % 3 + 1)),

@@ -34,20 +34,34 @@ pub(super) async fn find_copy(
     address: &str,
     dialer: &Dialer,
 ) -> Option<String> {
-    let request = GetStoreRequest { header: Some(leader.header()), store_id: me.store.0 };
-    let known = timeout(ANSWER_MAX, leader.client().get_store(request)).await.ok()?.ok()?.into_inner().store?.address;
-    if known == address || known.is_empty() {
-        return None;
-    }
-    let hello = HandshakeRequest { store_id: me.store.0, cluster_id: me.cluster, ..HandshakeRequest::default() };
-    let answer = meet(dialer, &known, hello).await?;
+    let known = former_address(leader, me, address).await?;
+    let answer = meet(dialer, &known, hello(me)).await?;
     let is_this_store = answer.store_id == me.store.0 && answer.directory_id == me.directory && me.directory != 0;
     // One node may be known by several addresses.
     let is_this_node = process != 0 && answer.process_id == process;
     (is_this_store && !is_this_node).then_some(known)
 }
 
-/// The error for the operator of such a node.
+/// The other store of this cluster that responds at `address`, if this store is moving to that address.
+#[doc(hidden)]
+pub async fn occupant(leader: &PlacementLeader, me: &StoreIdent, address: &str, tls: Option<&Tls>) -> Option<StoreId> {
+    former_address(leader, me, address).await?;
+    let answer = meet(&Dialer { tls: tls.cloned(), carrier: None }, address, hello(me)).await?;
+    (answer.cluster_id == leader.cluster_id && answer.store_id != me.store.0).then_some(StoreId(answer.store_id))
+}
+
+/// The store's address in placement's records, if that differs from `address`.
+async fn former_address(leader: &PlacementLeader, me: &StoreIdent, address: &str) -> Option<String> {
+    let request = GetStoreRequest { header: Some(leader.header()), store_id: me.store.0 };
+    let known = timeout(ANSWER_MAX, leader.client().get_store(request)).await.ok()?.ok()?.into_inner().store?.address;
+    (known != address && !known.is_empty()).then_some(known)
+}
+
+fn hello(me: &StoreIdent) -> HandshakeRequest {
+    HandshakeRequest { store_id: me.store.0, cluster_id: me.cluster, ..HandshakeRequest::default() }
+}
+
+/// The error for the operator of a node with a copied directory.
 pub fn is_a_copy(store: StoreId, elsewhere: &str) -> String {
     format!(
         "the node at {elsewhere} runs store {store} with the same directory identity: one of the two directories is a \

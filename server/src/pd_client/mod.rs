@@ -42,7 +42,7 @@ mod version;
 pub use addresses::KeptAddresses;
 pub(crate) use addresses::stores_digest;
 pub use agreed::AgreedSafePoint;
-pub use copies::{is_a_copy, runs_elsewhere};
+pub use copies::{is_a_copy, occupant, runs_elsewhere};
 pub use ids::PlacementIds;
 pub use lock_waits::PlacementDetector;
 pub use operator_steps::{describe, execute};

@@ -301,6 +301,12 @@ impl Tls {
         if is_new { Err(refusal) } else { Ok(false) }
     }
 
+    /// Why the last reload rejected the files, if it did.
+    #[must_use]
+    pub fn reload_error(&self) -> Option<String> {
+        self.shared.last_look.lock().refusal.as_ref().map(ToString::to_string)
+    }
+
     /// How often changed files were of no use, and the certificates from before stayed.
     #[must_use]
     pub fn reload_failures(&self) -> u64 {

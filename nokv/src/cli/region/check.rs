@@ -157,7 +157,9 @@ fn region_text((region, checked): &(u64, Checked)) -> String {
         }
         if replica.state() == State::Unreadable {
             // A new replica would leave the damaged file on the disk.
-            line.push_str("; replace this node (see \"Damaged files\" in docs/operations.md)");
+            let has_copies = response.verdict() == Verdict::Mismatch;
+            line.push_str(if has_copies { "; replace this node" } else { "; keep this node's directory" });
+            line.push_str(" (see \"Damaged files\" in docs/operations.md)");
         } else if response.minority_peer_ids.contains(&replica.peer_id) {
             line.push_str(&format!("; differs from the majority: run `nokv region replace-peer {region} {store_id}`"));
         }
@@ -236,14 +238,15 @@ mod tests {
 
     #[test]
     fn a_node_with_a_damaged_file_is_to_be_replaced_and_not_only_its_replica() {
-        let text = |state: State| {
+        let text = |state: State, verdict| {
             let replica = ReplicaDigest { store_id: 3, peer_id: 7, state: state.into(), ..ReplicaDigest::default() };
             let mut response = CheckRegionResponse { replicas: vec![replica], ..CheckRegionResponse::default() };
             response.minority_peer_ids.push(7);
-            response.set_verdict(Verdict::Mismatch);
+            response.set_verdict(verdict);
             region_text(&(1, Ok(response)))
         };
-        let [differs, damaged] = [State::Done, State::Unreadable].map(text);
+        let [differs, damaged] = [State::Done, State::Unreadable].map(|state| text(state, Verdict::Mismatch));
+        assert!(text(State::Unreadable, Verdict::NoMajority).contains("keep this node's directory"));
         assert!(differs.contains("replace-peer 1 3"), "{differs}");
         assert!(damaged.contains("replace this node") && !damaged.contains("replace-peer"), "{damaged}");
     }

@@ -165,6 +165,7 @@ impl diagnostics_server::Diagnostics for Diagnostics {
             }),
             disk_low: raftstore.is_disk_low(),
             certificate_expires: self.tls.as_ref().and_then(Tls::expires).unwrap_or_default(),
+            certificate_error: self.tls.as_ref().and_then(Tls::reload_error).unwrap_or_default(),
             peers,
             replica_sets: replicas::replica_sets(raftstore),
             oldest_lock,

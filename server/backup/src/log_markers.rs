@@ -67,6 +67,11 @@ impl Log {
         self.extent().last().map_or(0, |&(_, end)| end)
     }
 
+    /// The timestamp at which the last task began or continued the log, even if it has uploaded nothing yet.
+    pub(crate) fn resumed_at(&self) -> u64 {
+        self.tasks.last().and_then(|(_, marker)| marker.as_ref().ok()).map_or(0, |marker| marker.from)
+    }
+
     /// An error if a marker is damaged, so that the end is unknown.
     pub(crate) fn check_markers(&self) -> Result<()> {
         self.tasks.iter().try_for_each(|(_, marker)| marker.clone().map(drop))

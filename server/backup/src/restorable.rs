@@ -87,9 +87,7 @@ impl Storage {
     #[doc(hidden)]
     pub async fn has_log_gap_after(&self, cluster_id: u64, id: u64) -> Result<bool> {
         let log = self.log(cluster_id).await?;
-        // A task that has uploaded nothing yet is not part of the log's end.
-        let resumed = log.tasks.last().and_then(|(_, marker)| marker.as_ref().ok()).map_or(0, |marker| marker.from);
-        Ok(path(&log.segments, id, u64::MAX).last().map_or(id, |step| step.to) < log.end().max(resumed))
+        Ok(path(&log.segments, id, u64::MAX).last().map_or(id, |step| step.to) < log.end().max(log.resumed_at()))
     }
 
     /// Fails if no moment can be restored from `base`.

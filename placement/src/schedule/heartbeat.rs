@@ -89,7 +89,7 @@ impl Scheduler {
     }
 
     /// Handles an operator whose learner is on a store that is up, but has no link to the region's leader. The learner
-    /// gets one other leader, and is then given up. A repair keeps waiting unless another store can take the replica.
+    /// gets one other leader, and is then given up. A repair keeps waiting unless another store is as good a place.
     fn avoid_broken_link(&mut self, state: &State, info: &RegionInfo, now_ms: u64) {
         let id = info.id();
         let Some(operator) = self.operators.get(&id) else { return };
@@ -104,7 +104,9 @@ impl Scheduler {
         let others =
             voters.iter().filter(|it| !was_tried && Some(**it) != info.leader_store() && look.may_lead(info, **it));
         let other = others.copied().min_by_key(|voter| operator.steps.contains(&Step::Remove(*voter)));
-        let must_wait = operator.kind == Kind::Repair && look.idle().best_place(info, &voters).is_none();
+        let staying = Vec::from_iter(voters.iter().copied().filter(|it| !operator.steps.contains(&Step::Remove(*it))));
+        let is_worse = |store| look.isolation(store, &staying) < look.isolation(target, &staying);
+        let must_wait = operator.kind == Kind::Repair && look.idle().best_place(info, &staying).is_none_or(is_worse);
         drop(look);
         match (other, self.operators.get_mut(&id)) {
             (Some(to), Some(operator)) => operator.steps.insert(operator.at, Step::Transfer(to)),

@@ -40,11 +40,7 @@ impl Targets {
 
     /// See [`Look::best_place`].
     pub(super) fn best(&self, look: &Look<'_>, info: &RegionInfo, others: &[StoreId]) -> Option<StoreId> {
-        // An unreachable store stays the emptiest. It is the last choice, even while the others are busy.
-        let has_no_peer = |store: StoreId| info.region.peer_on(store).is_none();
-        let is_reached = |store: StoreId| !look.heartbeats.was_unreached(store, look.now_ms);
-        let has_choice = self.stores.iter().any(|(store, _)| has_no_peer(*store) && is_reached(*store));
-        let is_new = |store: StoreId| has_no_peer(store) && (is_reached(store) || !has_choice);
+        let is_new = |store: StoreId| info.region.peer_on(store).is_none();
         let cuts = self.cuts(look, others);
         let runs = cuts.iter().zip(cuts.iter().skip(1)).filter_map(|(start, end)| {
             let run = self.stores.get(*start..*end)?;
@@ -53,15 +49,19 @@ impl Targets {
         });
         let runs = Vec::from_iter(runs);
         let most = runs.iter().map(|(isolation, _)| *isolation).max()?;
+        let stores = runs.iter().filter(|(isolation, _)| *isolation == most).flat_map(|(_, run)| *run);
+        // An unreachable store stays the emptiest. It is the last choice among those that isolate equally well, even
+        // while the others are busy.
+        let was_unreached = |store: StoreId| look.heartbeats.was_unreached(store, look.now_ms);
+        let has_choice = stores.clone().any(|(store, _)| is_new(*store) && !was_unreached(*store));
         let mut best: Option<(i64, StoreId)> = None;
-        for (_, run) in runs.into_iter().filter(|(isolation, _)| *isolation == most) {
-            for &(store, fill) in run {
-                if let Some(fill) = fill
-                    && best.is_none_or(|best| (fill, store) < best)
-                    && is_new(store)
-                {
-                    best = Some((fill, store));
-                }
+        for &(store, fill) in stores {
+            if let Some(fill) = fill
+                && best.is_none_or(|best| (fill, store) < best)
+                && is_new(store)
+                && !(has_choice && was_unreached(store))
+            {
+                best = Some((fill, store));
             }
         }
         best.map(|(_, store)| store)

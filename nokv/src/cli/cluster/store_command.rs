@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use nokv_proto::errors::released;
+use nokv_proto::metapb::StoreState;
 use nokv_proto::nokvpb::OperatorView;
 use nokv_proto::nokvpb::{StoreView, ViewResponse};
 use nokv_proto::view::StoreCondition;
@@ -199,8 +200,10 @@ impl fmt::Display for Left {
 
 fn what_is_left(view: &ViewResponse, store: u64) -> Result<Left, Failure> {
     let now = find(&view.stores, store)?;
+    if now.store.as_ref().is_some_and(|it| it.state() == StoreState::Up) {
+        return Err(Failure::error(format!("the removal of store {store} was cancelled")));
+    }
     Ok(match now.state() {
-        StoreCondition::Up => return Err(Failure::error(format!("the removal of store {store} was cancelled"))),
         _ if now.peers == 0 && view.member_store_ids.contains(&store) => Left::Placement,
         StoreCondition::Tombstone => Left::Nothing,
         _ => Left::Replicas { left: now.drain_left, from: now.drain_from },
@@ -291,7 +294,8 @@ mod tests {
     use super::*;
 
     fn store(id: u64, condition: &str) -> StoreView {
-        let store = Store { id, ..Store::default() };
+        let state = if ["leaving", "gone"].contains(&condition) { StoreState::Offline } else { StoreState::Up };
+        let store = Store { id, state: state.into(), ..Store::default() };
         StoreView { store: Some(store), condition: condition.to_owned(), ..StoreView::default() }
     }
 
@@ -309,7 +313,7 @@ mod tests {
         assert_eq!(left(&view(&[store(2, "gone")], &[1, 2, 3])), Left::Placement);
         assert_eq!(left(&view(&[store(2, "gone")], &[1, 3, 4])), Left::Nothing);
         assert!(what_is_left(&view(&[], &[1]), 2).is_err());
-        assert!(what_is_left(&view(&[store(2, "well")], &[1]), 2).is_err(), "the removal was cancelled");
+        assert!(what_is_left(&view(&[store(2, "down")], &[1]), 2).is_err(), "the removal was cancelled");
     }
 
     #[test]

@@ -199,7 +199,7 @@ fn problem(group: &Group) -> Option<String> {
     if voters != target {
         return Some(format!("placement is on {}; it is moving to {}", listed(voters), listed(target)));
     }
-    let leaving = group.candidates.iter().filter(|it| it.availability == Availability::Removing);
+    let leaving = group.candidates.iter().filter(|it| it.hosts && it.availability == Availability::Removing);
     let leaving = Vec::from_iter(leaving.map(|it| it.store).filter(|store| voters.contains(store)));
     if !leaving.is_empty() {
         return Some(format!("placement cannot leave {}, because no successor is reachable", listed(leaving)));

@@ -490,3 +490,13 @@ fn enable_keeps_the_log_running_if_a_node_cannot_use_the_same_location() {
     assert!(code == 1 && error.contains("store "), "{code}: {error}");
     assert_eq!(first.json(&words("backup status"))["log_state"], "running");
 }
+
+#[test]
+fn a_backup_is_made_when_users_are_included_again() {
+    let (dir, path) = site();
+    let node = start(&dir, "data", &[]);
+    node.does(&words("role create app"));
+    does(&node, &format!("{} --without-users", enable(&path)));
+    does(&node, &enable(&path));
+    until("a second backup", || complete(&node).len() == 2);
+}

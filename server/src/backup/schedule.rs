@@ -132,7 +132,7 @@ impl Coordinator<'_> {
         let is_due = newest < since
             || newest == 0
             || later(newest, schedule.every_s) <= now.timestamp
-            || self.is_unusable(newest, now).await?;
+            || self.is_unusable(newest, schedule, now).await?;
         if is_due {
             let last_full = complete().find(|&(_, parent)| parent == 0);
             let has_increments = schedule.full_every_s > schedule.every_s;
@@ -156,13 +156,17 @@ impl Coordinator<'_> {
         Ok((newest, is_due))
     }
 
-    /// True if the backup `id` lacks a file, is followed by a gap in the log, or has overlapped a range deletion that
-    /// no log makes up for.
-    async fn is_unusable(&self, id: u64, now: &Run) -> Result<bool> {
+    /// True if the backup `id` lacks a file or the users that `schedule` includes, is followed by a gap in the log, or
+    /// has overlapped a range deletion that no log makes up for.
+    async fn is_unusable(&self, id: u64, schedule: &BackupSchedule, now: &Run) -> Result<bool> {
         if self.defect_of(id).await?.is_some() || self.storage.has_log_gap_after(now.cluster_id, id).await? {
             return Ok(true);
         }
-        let from = self.storage.manifest(id).await?.consistent_from();
+        let manifest = self.storage.manifest(id).await?;
+        if !schedule.without_users && now.cluster.access.is_some() && manifest.cluster.access.is_none() {
+            return Ok(true);
+        }
+        let from = manifest.consistent_from();
         Ok(from > id
             && later(from, WAIT_MAX_S) <= now.timestamp
             && self.storage.restorable(now.cluster_id, &|_| false).await?.backup < id)

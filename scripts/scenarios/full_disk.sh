@@ -2,6 +2,7 @@
 # Fills the disks of a whole cluster, each a small file system in memory, and looks at what is left of it: new data is
 # refused in time and by name, all nodes go on and come back from kill -9, deletions and reads are served, and with more
 # room writes are. Then somebody else fills one disk to its last byte, and the other two nodes must go on.
+# Before that, the Raft log that two nodes keep for a stopped third node must not fill their disks.
 set -euo pipefail
 
 usage() {
@@ -90,6 +91,24 @@ deletions_make_room() {
   all_run
 }
 
+# Overwrites 16 keys, each in its own region, with as many bytes as a disk holds.
+overwrite_while_a_node_is_down() {
+  local count keys=(log-{a..p})
+  nodes_wait_state 120 hosted 3
+  nodes_wait_state 120 whole
+  "$NOKV" region split 1 "${keys[@]}" "${FIND[@]}" >/dev/null
+  nodes_kill store-3
+  for ((count = 1; count <= DISK_MIB; count++)); do
+    nokv put "${keys[count % 16]}" --value-file "$VALUE" >/dev/null 2>"$REFUSED" ||
+      fail "write $count was rejected: $(<"$REFUSED")"
+    ((count % 32 != 0)) || nokv gc --before 1s --yes >/dev/null
+  done
+  echo "$DISK_MIB values of 1 MiB were accepted; store-1 has $(free_mib store-1) MiB free"
+  nodes_start store-3
+  nodes_wait_ready store-3 120
+  nodes_wait_state 120 whole
+}
+
 main() {
   local store count
   NOKV=$(build_nokv "$PROFILE")
@@ -97,6 +116,8 @@ main() {
   make_disks
   nodes_open
   nodes_start_all
+  say "One node is down while the same keys are overwritten"
+  overwrite_while_a_node_is_down
   say "Three disks of $DISK_MIB MiB are filled"
   count=$(fill)
   echo "$count values of 1 MiB were accepted, then: $(<"$REFUSED")"

@@ -148,7 +148,7 @@ fn spread(look: &Look<'_>, info: &RegionInfo, sent: &Sent) -> (Vec<StoreId>, Sto
     let leads = info.leader_store();
     let may_lead = |store: &&StoreId| leads == Some(**store) || look.takes_leaders(**store);
     let leader = stores.iter().filter(may_lead).min_by_key(|it| (of(it).1, Reverse(leads == Some(**it)), **it));
-    // If the leader moves away, one of the new stores must lead, even if none is fit at the moment.
+    // If the leader moves away, one of the new stores must lead, even if none is eligible at the moment.
     let leader = leader.or(stores.first()).copied().unwrap_or_default();
     (stores, leader)
 }

@@ -117,17 +117,12 @@ impl Coordinator<'_> {
 
     async fn create_if_due(&self, schedule: &BackupSchedule, now: &Run, since: u64) -> Result<(u64, bool)> {
         let entries = self.storage.backups().await?;
-        // The id and the parent of a scheduled backup of this cluster.
-        let own = |entry: &Entry, is_complete: bool| match &entry.state {
-            State::Complete(it) if is_complete && it.scheduled && it.cluster_id == now.cluster_id => {
-                Some((entry.id, it.parent))
-            }
-            State::Unfinished(it) if !is_complete && it.scheduled && it.cluster_id == now.cluster_id => {
-                Some((entry.id, it.parent))
-            }
+        // The id and the parent of a complete scheduled backup of this cluster.
+        let own = |entry: &Entry| match &entry.state {
+            State::Complete(it) if it.scheduled && it.cluster_id == now.cluster_id => Some((entry.id, it.parent)),
             _ => None,
         };
-        let complete = || entries.iter().rev().filter_map(|entry| own(entry, true));
+        let complete = || entries.iter().rev().filter_map(own);
         let mut newest = complete().next().map_or(0, |(id, _)| id);
         let is_due = newest < since
             || newest == 0
@@ -136,8 +131,16 @@ impl Coordinator<'_> {
         if is_due {
             let last_full = complete().find(|&(_, parent)| parent == 0);
             let has_increments = schedule.full_every_s > schedule.every_s;
-            let mut unfinished = entries.iter().rev().find_map(|it| own(it, false)).filter(|&(id, _)| id > newest);
-            if let Some((id, _)) = unfinished.take_if(|(id, _)| later(*id, RESUME_WITHIN_S) < now.timestamp) {
+            let mut unfinished = entries.iter().rev().find_map(|entry| match &entry.state {
+                State::Unfinished(run) if run.scheduled && run.cluster_id == now.cluster_id && entry.id > newest => {
+                    Some((entry.id, run.cluster.access.is_some()))
+                }
+                _ => None,
+            });
+            // A resumed backup keeps the users, or the lack of users, with which it began.
+            let has_users = !schedule.without_users && now.cluster.access.is_some();
+            let is_too_old = |id| later(id, RESUME_WITHIN_S) < now.timestamp;
+            if let Some((id, _)) = unfinished.take_if(|&mut (id, had_users)| is_too_old(id) || had_users != has_users) {
                 self.delete(id, false, 0).await?;
             }
             let request = CreateBackupRequest {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use nokv_backup::{MemoryTarget, Part, Storage};
+use nokv_backup::{ClusterMetadata, MemoryTarget, Part, Storage};
+use nokv_proto::accesspb::AccessTable;
 use nokv_proto::kvrpcpb::LockInfo;
 use nokv_proto::nokvpb::{ExportRangeRequest, ExportRangeResponse};
 use prost::Message as _;
@@ -47,7 +48,8 @@ impl EmptyCluster {
 
 impl Cluster for EmptyCluster {
     fn now(&self) -> BoxFuture<'_, Result<Run>> {
-        async { Ok(Run { timestamp: self.pass(1), ..Run::default() }) }.boxed()
+        let cluster = ClusterMetadata { access: Some(AccessTable::default()), ..ClusterMetadata::default() };
+        async { Ok(Run { timestamp: self.pass(1), cluster, ..Run::default() }) }.boxed()
     }
 
     fn hold<'a>(&'a self, name: &'a str, timestamp: u64, ttl: Duration) -> BoxFuture<'a, Result<bool>> {
@@ -214,6 +216,21 @@ async fn the_schedule_replaces_an_unusable_backup_early() {
     assert_eq!([turn().await.1, turn().await.1], [true, false]);
     coordinator.storage.target.delete(&nokv_backup::manifest_name(overlapped)).await.unwrap();
     assert_eq!([turn().await.1, turn().await.1], [true, false], "the parent is lost");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_resumes_a_backup_only_if_the_choice_of_users_is_unchanged() {
+    for (before, after) in [(false, false), (true, true), (true, false), (false, true)] {
+        let cluster = EmptyCluster { is_failing: true.into(), ..EmptyCluster::default() };
+        let coordinator = cluster.coordinator();
+        let turn = async |without_users| coordinator.follow(&BackupSchedule { without_users, ..hourly(2) }, 0).await;
+        turn(before).await.unwrap_err();
+        let unfinished = ids(&coordinator).await;
+        cluster.is_failing.store(false, SeqCst);
+        let id = turn(after).await.unwrap().0;
+        assert_eq!(coordinator.storage.manifest(id).await.unwrap().cluster.access.is_none(), after);
+        assert_eq!((ids(&coordinator).await, unfinished == [id]), (vec![id], before == after));
+    }
 }
 
 #[tokio::test]

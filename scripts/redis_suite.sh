@@ -77,6 +77,7 @@ run_unit() {
   sed -i 's/\x1b\[[0-9;]*m//g' "$said"
   sed '/^!!! WARNING/,$d' "$said" | grep -A 3 '^\[\(err\|exception\)\]' || true
   printf '%-18s %3d passed, %d failed\n' "$1" "$(grep -c '^\[ok\]' "$said")" "$(grep -c '^\[err\]' "$said")"
+  ((status != 124)) || echo "FAIL $1 did not finish within $UNIT_SECONDS s"
   ((status == 0)) || FAILED=1
 }
 

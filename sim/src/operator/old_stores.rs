@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::audit::is_open;
 use super::disasters::OldDisks;
-use super::model::Tenant;
+use super::model::{Pairs, Tenant};
 use super::tally::Ending;
 use super::{Fallible, Story, histories};
 use crate::coverage::{LOST_STORE_IS_MEMBER, hit};
@@ -47,6 +47,7 @@ impl Story {
         let stays_closed = (record.fenced || is_following) && self.has_closed_regions();
         self.begin_update().await?;
         self.forget_deletions();
+        let dropped = self.dropped_since(at);
         if stores.len() > 1 && self.choice.chance(500) && self.mix_disks(&disks, stores.clone(), &record).await? {
             return Ok(());
         }
@@ -82,19 +83,36 @@ impl Story {
             self.declare_without(&absent).await?;
             self.expect_closed_until(&record, Instant::now() + RECEIPT_WITHIN).await?;
         }
-        for tenant in self.tenants.clone().into_iter().filter(|_| is_open(&record)) {
+        if is_open(&record) {
+            self.record_all_remains(is_standby.then_some(at), &dropped).await?;
+        }
+        self.count(Ending::Done);
+        Ok(())
+    }
+
+    /// Checks and records the data of each tenant. `standby_at` is the timestamp of the copy, if that is a standby's.
+    async fn record_all_remains(&mut self, standby_at: Option<u64>, dropped: &[Tenant]) -> Fallible {
+        for tenant in self.tenants.clone() {
             let mut states = vec![self.latest(self.addr(), tenant)];
-            if !is_standby || matches!(tenant, Tenant::Tokens | Tenant::Keyspaces) {
+            // A sweep that is in flight can delete the entries again until placement learns of the loss.
+            states.extend(dropped.contains(&tenant).then(Pairs::new));
+            let Some(at) = standby_at.filter(|_| !matches!(tenant, Tenant::Tokens | Tenant::Keyspaces)) else {
                 self.record_remains(tenant, self.addr().settled, &states).await?;
                 continue;
-            }
+            };
             // A standby had the keys of another cluster.
             let ids = Vec::from_iter(self.timelines.keys().copied());
             states.extend(self.states(&ids, tenant, 0..=u64::MAX));
             self.record_remains(tenant, at, &states).await?;
         }
-        self.count(Ending::Done);
         Ok(())
+    }
+
+    /// The spaces and accounts that may have been dropped at or after the timestamp `since`.
+    fn dropped_since(&self, since: u64) -> Vec<Tenant> {
+        let was_empty = |tenant| self.states(&[self.addr().id], tenant, since..=u64::MAX).iter().any(Pairs::is_empty);
+        let can_be_dropped = |tenant| matches!(tenant, Tenant::Space(_) | Tenant::Account(_));
+        self.tenants.iter().copied().filter(|&tenant| can_be_dropped(tenant) && was_empty(tenant)).collect()
     }
 
     /// The members beside `stores`. A lost store stays one if it left nothing to recover.

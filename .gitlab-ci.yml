@@ -2,7 +2,7 @@
 
 default:
   # Debian 13 has a Go that downloads the toolchain which compat/go asks for.
-  image: rust:1.95-trixie
+  image: rust:1.100-trixie
   cache:
     key:
       files: [Cargo.lock, rust-toolchain.toml]

@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand_distr::{Distribution as _, Zipf};
 

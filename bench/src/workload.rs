@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use nokv_client::Isolation;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use crate::args::RunArgs;
 use crate::keys::{Distribution, Keys, Side};

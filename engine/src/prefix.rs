@@ -35,7 +35,7 @@ pub(crate) fn is_shared(start: &[u8], end: &[u8]) -> bool {
 /// The encoded user key at the start of `key`, if any.
 pub(crate) fn split(key: &[u8]) -> Option<&[u8]> {
     let mut prefix_bytes = 0;
-    for group in key.chunks_exact(GROUP_BYTES) {
+    for group in key.as_chunks::<GROUP_BYTES>().0 {
         prefix_bytes += GROUP_BYTES;
         match group.last() {
             Some(&MARKER_MORE) => {}

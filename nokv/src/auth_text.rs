@@ -265,7 +265,7 @@ impl GrantText {
 
     /// `None` if it grants nothing.
     pub(crate) fn of_parts(operation: Operation, spaces: KeySpaces, range: &KeyRange) -> Option<Self> {
-        let text = |key: &[u8]| Some(KeyText::from_bytes(key).to_string()).filter(|_| !key.is_empty());
+        let text = |key: &[u8]| (!key.is_empty()).then(|| KeyText::from_bytes(key).to_string());
         let (operation, space) = (OperationText::of(operation)?, SpaceText::of(spaces));
         let bare = Self { operation, space, prefix: None, start: None, end: None };
         Some(match range.prefix() {
@@ -318,7 +318,7 @@ impl TokenText {
     }
 
     pub(crate) fn of(token: &Token) -> Self {
-        let date = |ms| Some(date_of_ms(ms)).filter(|_| ms != 0);
+        let date = |ms| (ms != 0).then(|| date_of_ms(ms));
         Self {
             name: token.name.clone(),
             user: token.user.clone(),

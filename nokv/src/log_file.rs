@@ -157,7 +157,7 @@ impl Write for LogFile {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
     use tempfile::TempDir;
 
     use super::*;

@@ -116,7 +116,7 @@ impl Shrinking {
 
     /// Deducts `bytes` from the room, unless there is less.
     pub(crate) fn take_room(&self, bytes: u64) -> bool {
-        self.room_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_ok()
+        self.room_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_ok()
     }
 
     /// A snapshot that is marked with [`SHRINKS`] begins to arrive.

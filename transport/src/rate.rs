@@ -22,7 +22,7 @@ impl Rate {
             return Ok(());
         }
         let cost_us = cost_us(count, per_s);
-        let taken = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used_up| {
+        let taken = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |used_up| {
             let used_up = used_up.max(now_us);
             (used_up - now_us <= BURST_US).then_some(used_up.saturating_add(cost_us))
         });
@@ -32,8 +32,8 @@ impl Rate {
     /// Counts what was taken already.
     pub fn use_up(&self, now_us: u64, count: u64, per_s: u64) {
         if per_s != 0 {
-            let more = |used_up: u64| Some(used_up.max(now_us).saturating_add(cost_us(count, per_s)));
-            let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            let more = |used_up: u64| used_up.max(now_us).saturating_add(cost_us(count, per_s));
+            self.0.update(Ordering::Relaxed, Ordering::Relaxed, more);
         }
     }
 

@@ -9,7 +9,7 @@ use nokv_percolator::Timestamp;
 use nokv_proto::errors::plain;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 use tracing::debug;
 

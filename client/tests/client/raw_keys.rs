@@ -9,7 +9,7 @@ use nokv_client::{Client, Error, RpcError, ScanRange};
 use nokv_engine::failpoint;
 use nokv_proto::errorpb;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;

@@ -14,7 +14,7 @@ use nokv_client::{Client, ErrorCode, Isolation, Options, Pair, ReadLimit, Result
 use nokv_percolator::{Key, failpoint};
 use nokv_spaces::{Directory, Index, IndexState, SpaceOptions};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::cluster::{Cluster, address};
 

@@ -29,7 +29,7 @@ fn commit_until_killed() {
             let durability = if thread % 2 == 0 { Durability::Sync } else { Durability::Buffered };
             scope.spawn(move || {
                 let last = db.get([b'a', thread]).unwrap().map_or(0, |value| number(&value));
-                for number in last + 1.. {
+                for number in last + 1..u64::MAX {
                     let mut txn = db.begin();
                     keys(thread, number).iter().for_each(|key| txn.put(key, number.to_be_bytes().to_vec()).unwrap());
                     txn.commit_with(durability).unwrap();

@@ -199,7 +199,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), &RocksOptions::default()).unwrap();
         let mut batch = WriteBatch::new();
-        for first in [b'a', b'z'] {
+        for first in *b"az" {
             batch.put(Cf::Write, &[&[first], &PRESENT[1..], b"12345678"].concat(), b"so that the table spans the keys");
         }
         batch.put(Cf::Write, &[PRESENT, b"12345678"].concat(), b"record");

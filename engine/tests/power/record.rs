@@ -4,7 +4,7 @@
 //! A call and its line in the record are one step, under a lock: the record is in the order in which things happened.
 #![allow(unsafe_code, reason = "these are the C library's functions, and take its pointers")]
 
-use std::ffi::{CStr, OsStr};
+use std::ffi::{CStr, OsStr, VaList};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -150,10 +150,11 @@ fn recorded(call: impl FnOnce() -> c_long, event: impl FnOnce(&Record, c_long) -
     result
 }
 
-fn open_at(at: c_int, path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
+fn open_at(at: c_int, path: *const c_char, flags: c_int, mut rest: VaList<'_>) -> c_int {
     let writes =
         flags & (libc::O_WRONLY | libc::O_RDWR | libc::O_CREAT) != 0 && flags & libc::O_TMPFILE != libc::O_TMPFILE;
-    let mode = if flags & libc::O_CREAT == 0 { 0 } else { mode };
+    // SAFETY: with this flag, the caller passes a mode.
+    let mode: c_uint = if flags & libc::O_CREAT == 0 { 0 } else { unsafe { rest.next_arg() } };
     // SAFETY: the caller's own arguments.
     let call = || unsafe { libc::syscall(libc::SYS_openat, at, path, flags | libc::O_LARGEFILE, mode) };
     let event = |record: &Record, _| {
@@ -254,62 +255,62 @@ fn link_at(from_at: c_int, from: *const c_char, to_at: c_int, to: *const c_char,
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn open(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    open_at(AT_FDCWD, path, flags, mode)
+unsafe extern "C" fn open(path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    open_at(AT_FDCWD, path, flags, rest)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    open_at(AT_FDCWD, path, flags, mode)
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    open_at(AT_FDCWD, path, flags, rest)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn openat(at: c_int, path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    open_at(at, path, flags, mode)
+unsafe extern "C" fn openat(at: c_int, path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    open_at(at, path, flags, rest)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn openat64(at: c_int, path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
-    open_at(at, path, flags, mode)
+unsafe extern "C" fn openat64(at: c_int, path: *const c_char, flags: c_int, rest: ...) -> c_int {
+    open_at(at, path, flags, rest)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn write(descriptor: c_int, bytes: *const c_void, count: size_t) -> ssize_t {
+unsafe extern "C" fn write(descriptor: c_int, bytes: *const c_void, count: size_t) -> ssize_t {
     write_at(descriptor, bytes, count, None)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pwrite(descriptor: c_int, bytes: *const c_void, count: size_t, offset: off_t) -> ssize_t {
+unsafe extern "C" fn pwrite(descriptor: c_int, bytes: *const c_void, count: size_t, offset: off_t) -> ssize_t {
     write_at(descriptor, bytes, count, Some(offset))
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn pwrite64(descriptor: c_int, bytes: *const c_void, count: size_t, offset: off_t) -> ssize_t {
+unsafe extern "C" fn pwrite64(descriptor: c_int, bytes: *const c_void, count: size_t, offset: off_t) -> ssize_t {
     write_at(descriptor, bytes, count, Some(offset))
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn fsync(descriptor: c_int) -> c_int {
+unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
     sync(descriptor, libc::SYS_fsync)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn fdatasync(descriptor: c_int) -> c_int {
+unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
     sync(descriptor, libc::SYS_fdatasync)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn ftruncate(descriptor: c_int, length: off_t) -> c_int {
+unsafe extern "C" fn ftruncate(descriptor: c_int, length: off_t) -> c_int {
     cut(descriptor, length)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn ftruncate64(descriptor: c_int, length: off_t) -> c_int {
+unsafe extern "C" fn ftruncate64(descriptor: c_int, length: off_t) -> c_int {
     cut(descriptor, length)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
+unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     // SAFETY: the caller's own arguments.
     let call = || unsafe { libc::syscall(libc::SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0) };
     let event = |record: &Record, _| {
@@ -319,32 +320,38 @@ extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn unlink(path: *const c_char) -> c_int {
+unsafe extern "C" fn unlink(path: *const c_char) -> c_int {
     remove_at(AT_FDCWD, path, 0)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn rmdir(path: *const c_char) -> c_int {
+unsafe extern "C" fn rmdir(path: *const c_char) -> c_int {
     remove_at(AT_FDCWD, path, libc::AT_REMOVEDIR)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn unlinkat(at: c_int, path: *const c_char, flags: c_int) -> c_int {
+unsafe extern "C" fn unlinkat(at: c_int, path: *const c_char, flags: c_int) -> c_int {
     remove_at(at, path, flags)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn link(from: *const c_char, to: *const c_char) -> c_int {
+unsafe extern "C" fn link(from: *const c_char, to: *const c_char) -> c_int {
     link_at(AT_FDCWD, from, AT_FDCWD, to, 0)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn linkat(from_at: c_int, from: *const c_char, to_at: c_int, to: *const c_char, flags: c_int) -> c_int {
+unsafe extern "C" fn linkat(
+    from_at: c_int,
+    from: *const c_char,
+    to_at: c_int,
+    to: *const c_char,
+    flags: c_int,
+) -> c_int {
     link_at(from_at, from, to_at, to, flags)
 }
 
 #[unsafe(no_mangle)]
-extern "C" fn mkdir(path: *const c_char, mode: mode_t) -> c_int {
+unsafe extern "C" fn mkdir(path: *const c_char, mode: mode_t) -> c_int {
     // SAFETY: the caller's own arguments.
     let call = || unsafe { libc::syscall(libc::SYS_mkdirat, AT_FDCWD, path, mode as c_uint) };
     let event = |record: &Record, _| Some(Event::MakeDirectory { path: record.of_argument(AT_FDCWD, path)? });

@@ -95,7 +95,7 @@ fn run() {
 }
 
 fn apply(engine: &RocksEngine) {
-    for number in 0.. {
+    for number in 0..u64::MAX {
         let mut batch = WriteBatch::new();
         batch.put(Cf::Write, &key(number), &[number as u8; 16 * VALUE_BYTES]);
         batch.put(Cf::Lock, &key(number), b"lock");

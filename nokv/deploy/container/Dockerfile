@@ -1,7 +1,7 @@
 # Build from the root of the repository:
 #   docker build --file nokv/deploy/container/Dockerfile --tag nokv .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends libclang-dev mold
 WORKDIR /src
 COPY . .

@@ -1,7 +1,6 @@
 //! The notification protocol of systemd (`sd_notify(3)`): readiness, shutdown and the watchdog.
 //! Without `NOTIFY_SOCKET` in the environment, nothing is sent.
 
-use std::convert::Infallible;
 use std::env;
 use std::ffi::OsStr;
 use std::io;
@@ -50,8 +49,8 @@ impl ServiceManager {
     }
 
     /// Feeds the watchdog whenever the node is not stalled, so that a lasting stall leads to a restart.
-    pub(super) async fn keep_alive(&self, is_stalled: impl Fn() -> bool) -> Infallible {
-        let Some(timeout) = self.watchdog else { return std::future::pending().await };
+    pub(super) async fn keep_alive(&self, is_stalled: impl Fn() -> bool) -> ! {
+        let Some(timeout) = self.watchdog else { std::future::pending().await };
         loop {
             if !is_stalled() {
                 self.send("WATCHDOG=1");

@@ -17,7 +17,7 @@ use nokv_transport::Recipient;
 use nokv_transport::unary::{ConnectionTimes, UnaryChannel};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 use tonic::transport::Endpoint;
 

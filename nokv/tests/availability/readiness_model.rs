@@ -12,7 +12,7 @@ use nokv_proto::view::StoreCondition::{self, Disconnected, Lagging, NotHeardOf, 
 use nokv_server::placement::{HOSTS_LABEL, PLACEMENT_REGION};
 use nokv_server::readiness::{Cluster, Evidence, FLAP_AT_ELECTIONS, IGNORE_LAG, IGNORE_REPLACED_STORE, Judge, Replica};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// The store that is judged, and the one whose disk it may have lost.
 const ME: u64 = 4;

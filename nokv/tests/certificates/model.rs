@@ -12,7 +12,7 @@ use std::{env, fs};
 use nokv_transport::tls::{CertFiles, Protocol, Tls, TlsOptions, dial};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nokv_placement::quantity::Quantity;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::parse;
 

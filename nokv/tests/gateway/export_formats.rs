@@ -6,7 +6,7 @@ use nokv_gateway::records::{ExportWriter, FileEntry, Format, Options, RecordRead
 use nokv_spaces::Value;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// What keys and values are made of, besides random bytes.
 const PIECES: &str = "a~007~12345678901234567890~1e5~1.50~2027-01-05~MARCH1~true~NA~=1+1~+~-~@~#~'~\"~,~;~|~ ~\t~\n~\

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nokv_client::blocking::Client;
 use nokv_client::{Options, ScanRange};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::served::Served;

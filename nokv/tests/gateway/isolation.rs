@@ -15,7 +15,7 @@ use nokv_client::{Isolation, Options, ScanRange};
 use nokv_spaces::{AccountId, Directory, Sweeper};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::served::Served;

@@ -7,7 +7,7 @@ use nokv_proto::gateway::accounts_client::AccountsClient;
 use nokv_proto::gateway::kv_client::KvClient;
 use nokv_proto::gateway::{CreateBucketRequest, PutKeyRequest, ScanKeysRequest};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tonic::Code;
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nokv_client::{Client, Mutation, ScanRange, Timestamp};
 use nokv_spaces::{Layout, Value};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
 use super::Cluster;

@@ -46,7 +46,7 @@ async fn differences_are_found_under_writes_and_repaired_and_an_error_is_none() 
     let link = Link::new(Site::connect("west", west.client.clone()), Site::connect("east", east.client.clone()));
     let link = link.with_options(options);
     let write = async {
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             east.client.put("g", round.to_string()).await.unwrap();
         }
     };

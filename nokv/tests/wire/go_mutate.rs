@@ -63,7 +63,7 @@ impl Program {
     }
 
     /// Each write must be in another region. The locks live for an hour.
-    async fn prewrite(&self, start_version: u64, writes: &[Write]) -> Result<(), pb::KeyError> {
+    async fn prewrite(&self, start_version: u64, writes: &[Write]) -> Result<(), Box<pb::KeyError>> {
         for (name, value) in writes {
             let op = if value.is_some() { Op::Put } else { Op::Delete }.into();
             let mutation = pb::Mutation { op, key: key(name), value: key(value.unwrap_or("")), ..Default::default() };
@@ -77,7 +77,7 @@ impl Program {
         Ok(())
     }
 
-    async fn mutate(&self, start_version: u64, writes: &[Write]) -> Result<(), pb::KeyError> {
+    async fn mutate(&self, start_version: u64, writes: &[Write]) -> Result<(), Box<pb::KeyError>> {
         self.prewrite(start_version, writes).await?;
         for (name, _) in writes {
             let request = pb::CommitRequest { keys: vec![key(name)], start_version, commit_version: start_version + 1 };

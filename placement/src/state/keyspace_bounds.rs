@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::State;
 
 /// First bytes of raw and of transactional keys.
-const MODES: [u8; 2] = [b'r', b'x'];
+const MODES: [u8; 2] = *b"rx";
 /// The largest id of a keyspace, in three bytes.
 pub const KEYSPACE_ID_MAX: u32 = 0x00ff_ffff;
 /// End of a group of an encoded key of which four bytes are padding.

@@ -137,7 +137,7 @@ impl State {
         let gap = gap.map_or(0, |gap| gap + u32::try_from(self.lineage().current() % u64::from(gap)).unwrap_or(0));
         (last + 1 + gap..=KEYSPACE_ID_MAX).find(|id| {
             let [_, high, middle, low] = id.to_be_bytes();
-            ![b'r', b'x'].into_iter().any(|mode| self.has_grant_within(&[mode, high, middle, low]))
+            !b"rx".iter().any(|&mode| self.has_grant_within(&[mode, high, middle, low]))
         })
     }
 

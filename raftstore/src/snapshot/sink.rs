@@ -93,8 +93,8 @@ impl<E: Engine> EngineReceiver<E> {
 impl<E: Engine> SnapshotReceiver for EngineReceiver<E> {
     fn begin(&self, message: RaftMessage) -> Result<Box<dyn SnapshotSink>, String> {
         let raft = Message::parse_from_carllerche_bytes(&message.message).map_err(|error| error.to_string())?;
-        let head = Some(raft.get_snapshot())
-            .filter(|_| raft.get_msg_type() == MessageType::MsgSnapshot)
+        let head = (raft.get_msg_type() == MessageType::MsgSnapshot)
+            .then(|| raft.get_snapshot())
             .and_then(SnapshotHead::of)
             .filter(|SnapshotHead { region, .. }| {
                 region.id == message.region_id && region.peer_on(self.store) == message.to_peer.as_ref()

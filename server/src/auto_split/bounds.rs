@@ -137,13 +137,12 @@ fn bound_of(cf: Cf, key: &[u8]) -> Option<&[u8]> {
 /// An encoded key near a requested key, encoded or raw, of which a sample has kept the beginning.
 /// `encodes_raw_v2`: the region's; then a raw key of API V2 among them is encoded.
 pub(super) fn bound_before(sampled: &[u8], encodes_raw_v2: bool) -> Option<Bytes> {
-    let looks_encoded =
-        sampled.chunks_exact(GROUP_BYTES).all(|group| group.last() == Some(&GROUP_FOLLOWS)) && !sampled.is_empty();
+    let (groups, _) = sampled.as_chunks::<GROUP_BYTES>();
+    let looks_encoded = groups.iter().all(|group| group.last() == Some(&GROUP_FOLLOWS)) && !sampled.is_empty();
     if sampled.len() == SAMPLED_KEY_BYTES_MAX && looks_encoded {
         // The beginning of an encoded key is none by itself: the bound is the key that ends where the sample does. It
         // is a good one for plain keys, too, should this be one.
-        let user_key: Vec<u8> =
-            sampled.chunks_exact(GROUP_BYTES).flat_map(|group| group.iter().take(8)).copied().collect();
+        let user_key: Vec<u8> = groups.iter().flat_map(|group| group.iter().take(8)).copied().collect();
         return Some(Key::encode(&user_key).into_encoded());
     }
     let may_be = |key: &[u8]| may_be_bound(key) || (encodes_raw_v2 && Key::decode_encoded(key).is_ok());
@@ -156,8 +155,8 @@ fn may_be_bound(raw: &[u8]) -> bool {
 
 /// Whether a raw key, as a bound, would lie among the versions of some encoded key: if it begins with all of that key.
 fn goes_through_a_key(raw: &[u8]) -> bool {
-    let groups = raw.chunks_exact(GROUP_BYTES);
-    let following = groups.take_while(|group| group.last() == Some(&GROUP_FOLLOWS)).count();
+    let (groups, _) = raw.as_chunks::<GROUP_BYTES>();
+    let following = groups.iter().take_while(|group| group.last() == Some(&GROUP_FOLLOWS)).count();
     let whole = (following + 1) * GROUP_BYTES;
     raw.len() > whole && raw.get(..whole).is_some_and(|encoded| Key::decode_encoded(encoded).is_ok())
 }

@@ -182,7 +182,7 @@ impl Share {
     async fn run(mut self) {
         let (home, mut backoff, mut patience) = (self.store, Backoff::default(), PATIENCE);
         let (common, mut adoption) = (self.common.clone(), None);
-        for failures in 0.. {
+        for failures in 0..usize::MAX {
             let began = Instant::now();
             let ended = self.follow(&mut patience).await;
             drop(adoption.take());

@@ -12,7 +12,7 @@ use nokv_engine::KeyRange;
 use nokv_percolator::Key;
 use nokv_proto::nokvpb::ExportLogResponse;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::backup::log_files::LogRun;
@@ -92,7 +92,7 @@ async fn every_segment_names_all_commits_of_its_interval() {
     for seed in 0..20 {
         let (run, mut random) =
             (LogRun { storage: storage(), history: 0, run: 0, task: None }, StdRng::seed_from_u64(seed));
-        let stores = Arc::new(Stores(run.storage.clone(), Mutex::new(random.clone())));
+        let stores = Arc::new(Stores(run.storage.clone(), Mutex::new(StdRng::seed_from_u64(seed))));
         let mut shares = Shares::new(stores, run.storage.clone(), ExportLogRequest::default(), leaders(&mut random));
         for _ in 0..10 {
             let due = Instant::now() + Duration::from_millis(200);

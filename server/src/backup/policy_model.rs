@@ -21,7 +21,7 @@ use nokv_proto::nokvpb::{
 use parking_lot::Mutex;
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::coordinator::Result;
 use super::retention::{FULL_BACKUPS_MIN, Restores, TRUST_CLOCK};

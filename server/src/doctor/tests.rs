@@ -12,7 +12,7 @@ use nokv_proto::nokvpb::{
 };
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tonic::Status;
 
 use super::data_checks::AgeLimits;
@@ -168,7 +168,7 @@ fn exactly_the_checks_of_the_faults_object() {
         let mut random = StdRng::seed_from_u64(seed);
         let mut facts = healthy(random.random_range(-1_000_000_000..1_000_000_000));
         let (count, mut expected) = (random.random_range(0..6), BTreeSet::new());
-        for (check, level, inflict) in FAULTS.choose_multiple(&mut random, count) {
+        for (check, level, inflict) in FAULTS.sample(&mut random, count) {
             if expected.iter().all(|(other, _)| other != check) {
                 inflict(&mut facts, random.random_range(0..3));
                 expected.insert(((*check).to_owned(), *level));

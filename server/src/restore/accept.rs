@@ -303,7 +303,8 @@ async fn add_older_parts(job: &mut RestoreJob, plan: &Plan, version: Version) ->
     }
     if job.mappings.iter().any(|it| it.raw) {
         job.metadata_ts = plan.metadata_ts;
-        job.parent = Some(plan.parent().await?).filter(|_| version.enables(Feature::Histories));
+        let parent = plan.parent().await?;
+        job.parent = version.enables(Feature::Histories).then_some(parent);
     }
     Ok(())
 }

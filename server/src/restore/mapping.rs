@@ -94,7 +94,7 @@ pub(super) fn owned((start, end): (&[u8], &[u8])) -> RestoreRange {
 mod tests {
     use nokv_engine::KeyRange;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -46,7 +46,7 @@ impl Destination {
 }
 
 fn keyspace_mappings(old: &KeyspaceMeta, new: &KeyspaceMeta) -> Vec<RestoreMapping> {
-    let [raw, txn] = [b'r', b'x'].map(|it| of_prefix(keyspace_prefix(it, old.id()), keyspace_prefix(it, new.id())));
+    let [raw, txn] = b"rx".map(|it| of_prefix(keyspace_prefix(it, old.id()), keyspace_prefix(it, new.id())));
     vec![RestoreMapping { txn: false, raw_v2: true, ..raw }, txn]
 }
 

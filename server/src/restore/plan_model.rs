@@ -8,7 +8,7 @@ use nokv_backup::log::Segment;
 use nokv_backup::{DataFile, MemoryTarget, Part, Record, data_name};
 use nokv_engine::KeyRange;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::restore::mapping::of_prefix;

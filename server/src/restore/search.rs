@@ -157,7 +157,7 @@ mod tests {
     use nokv_backup::log::{self, Segment};
     use nokv_backup::{DataFile, Manifest, MemoryTarget, Part, Storage};
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

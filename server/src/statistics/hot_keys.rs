@@ -159,7 +159,7 @@ mod tests {
 
     use nokv_percolator::Key;
     use rand::rngs::StdRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

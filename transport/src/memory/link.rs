@@ -6,7 +6,7 @@ use std::time::Duration;
 use nokv_proto::raft_serverpb::RaftMessage;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::faults::LinkFaults;
 use super::snapshot::Transfer;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use nokv_transport::grpc::GrpcOptions;
 use nokv_transport::{OutgoingSnapshot, SnapshotReport, SnapshotSource};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::contract::{ONE, Rig as _, TWO};
 use crate::grpc_rig::GrpcRig;

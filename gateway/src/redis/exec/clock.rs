@@ -90,8 +90,7 @@ impl Clock {
 /// Sets `last` to `now`, or to its successor if that is greater, and returns the new value.
 fn advance(last: &AtomicU64, now: u64) -> u64 {
     let next = |last: u64| now.max(last + 1);
-    let (Ok(before) | Err(before)) = last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)));
-    next(before)
+    next(last.update(Ordering::Relaxed, Ordering::Relaxed, next))
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ impl Job for SnapshotRead {
 async fn read_entries(shared: &Shared, round: &[SnapshotRead], at: Timestamp) -> Option<Entries> {
     let unshared = &shared.snapshot_reads.unshared;
     let count_down = |left: u32| left.checked_sub(1);
-    if round.len() < 2 || unshared.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok() {
+    if round.len() < 2 || unshared.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok() {
         return None;
     }
     let mut keys: Vec<Bytes> = round.iter().flat_map(|read| &read.entries).cloned().collect();

@@ -8,7 +8,7 @@ use nokv_client::{Error, InvalidInput, Result};
 use super::attempt::Attempt;
 use super::call::Call;
 use super::view::Key;
-use crate::contention::Contention;
+use crate::contention::{Contention, Strategy};
 use crate::redis::commands::table::Action;
 use crate::redis::connection::multi::Watched;
 use crate::redis::connection::serve::Shared;
@@ -108,7 +108,8 @@ impl Shared {
                 }
             }
             // Without writes there is no conflict to avoid, and the user may not be permitted to lock.
-            let strategy = Some(contention.next_attempt()).filter(|_| writes).unwrap_or_default();
+            let next = contention.next_attempt();
+            let strategy = if writes { next } else { Strategy::default() };
             let mut attempt = Attempt::of_transaction(self, strategy, batch.is_independent).await?;
             let run = async {
                 if strategy.takes_locks() {

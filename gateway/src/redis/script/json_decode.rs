@@ -6,7 +6,7 @@ use mlua::{Lua, Value};
 use super::json::DEPTH_MAX;
 
 /// The value of a text, or an error.
-pub(super) fn decode(lua: &Lua, text: mlua::String) -> mlua::Result<(bool, Value)> {
+pub(super) fn decode(lua: &Lua, text: mlua::LuaString) -> mlua::Result<(bool, Value)> {
     let text = text.as_bytes();
     let mut parser = Parser { lua, rest: &text };
     let parsed = parser.value(0).and_then(|value| match parser.peek() {

@@ -2,7 +2,7 @@
 //! an empty one too.
 
 use bytes::{Buf as _, BufMut as _};
-use mlua::{Lua, MultiValue, String as Text, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::values::Keys;
 use super::{memory, variadic};
@@ -18,8 +18,8 @@ const RESULTS_MAX: usize = 7_000;
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.set("pack", variadic::function(lua, pack)?)?;
-    library.set("unpack", lua.create_function(|lua, text: Text| Ok(unpack(lua, &text, 0, None)?.1))?)?;
-    let some = |lua: &Lua, text: &Text, limit: i64, offset: Option<i64>| {
+    library.set("unpack", lua.create_function(|lua, text: LuaString| Ok(unpack(lua, &text, 0, None)?.1))?)?;
+    let some = |lua: &Lua, text: &LuaString, limit: i64, offset: Option<i64>| {
         if (limit, offset.unwrap_or(0)) == (0, 0) {
             return Ok(unpack(lua, text, 0, None)?.1);
         }
@@ -28,9 +28,10 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         found.push_front(Value::Number(if left == 0 { -1.0 } else { (length - left) as f64 }));
         Ok(found)
     };
-    let one = move |lua: &Lua, (text, offset): (Text, Option<i64>)| some(lua, &text, 1, offset);
+    let one = move |lua: &Lua, (text, offset): (LuaString, Option<i64>)| some(lua, &text, 1, offset);
     library.set("unpack_one", lua.create_function(one)?)?;
-    let limited = move |lua: &Lua, (text, limit, offset): (Text, i64, Option<i64>)| some(lua, &text, limit, offset);
+    let limited =
+        move |lua: &Lua, (text, limit, offset): (LuaString, i64, Option<i64>)| some(lua, &text, limit, offset);
     library.set("unpack_limit", lua.create_function(limited)?)?;
     Ok(library)
 }
@@ -39,7 +40,7 @@ fn failed(text: impl std::fmt::Display) -> mlua::Error {
     mlua::Error::runtime(format!("ERR {text}"))
 }
 
-fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<Text> {
+fn pack(lua: &Lua, values: MultiValue) -> mlua::Result<LuaString> {
     if values.is_empty() {
         return Err(failed("MessagePack pack needs input."));
     }
@@ -122,7 +123,7 @@ fn write_table(table: &Table, out: &mut Vec<u8>, depth: usize) -> mlua::Result<(
 }
 
 /// The values from `offset` on, up to `limit` of them, and the bytes that are left.
-fn unpack(lua: &Lua, text: &Text, offset: i64, limit: Option<i64>) -> mlua::Result<(usize, MultiValue)> {
+fn unpack(lua: &Lua, text: &LuaString, offset: i64, limit: Option<i64>) -> mlua::Result<(usize, MultiValue)> {
     let text = text.as_bytes();
     let (Ok(from), Ok(limit)) = (usize::try_from(offset), usize::try_from(limit.unwrap_or(i64::MAX))) else {
         return Err(failed("the offset and the limit to unpack must not be negative"));

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mlua::{ChunkMode, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
+use mlua::chunk::ChunkMode;
+use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{mpsc, oneshot};
 
@@ -107,7 +108,7 @@ fn try_run(script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<Ended> 
         let text = if text.contains(NO_MEMORY) { too_large() } else { format!("{text}; nothing was written") };
         return Ok(Ended::Stopped(format!("ERR {text}")));
     };
-    let text = String::from_utf8_lossy(&failure.raw_get::<mlua::String>("err")?.as_bytes()).into_owned();
+    let text = String::from_utf8_lossy(&failure.raw_get::<mlua::LuaString>("err")?.as_bytes()).into_owned();
     // A script may raise an error with the same words.
     if lacked_memory.get() && text.contains(NO_MEMORY) {
         return Ok(Ended::Stopped(format!("ERR {}", too_large())));
@@ -188,7 +189,7 @@ fn api(lua: &Lua, script: &Script, calls: &mpsc::Sender<Asked>) -> mlua::Result<
     api.set("sha1hex", variadic::function(lua, sha1hex)?)?;
     api.set(
         "error_text",
-        lua.create_function(|lua, text: mlua::String| lua.create_string(error_text(&text.as_bytes())))?,
+        lua.create_function(|lua, text: mlua::LuaString| lua.create_string(error_text(&text.as_bytes())))?,
     )?;
     api.set("where", lua.create_function(|lua, ()| Ok(line_of(lua)))?)?;
     let began = Instant::now();

@@ -1,7 +1,7 @@
 //! The library `struct`: values as bytes in the layout of a format, and back. Each letter of the format is a value;
 //! `<`, `>` and `!` between them choose the order of bytes and their alignment.
 
-use mlua::{Lua, MultiValue, String as Text, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::memory;
 use super::variadic::{self, VALUES_MAX};
@@ -118,11 +118,11 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let library = lua.create_table()?;
     library.set("pack", variadic::function(lua, pack)?)?;
     library.set("unpack", lua.create_function(unpack)?)?;
-    library.set("size", lua.create_function(|_, format: Text| size(&format.as_bytes()))?)?;
+    library.set("size", lua.create_function(|_, format: LuaString| size(&format.as_bytes()))?)?;
     Ok(library)
 }
 
-fn pack(lua: &Lua, (format, values): (Text, MultiValue)) -> mlua::Result<Text> {
+fn pack(lua: &Lua, (format, values): (LuaString, MultiValue)) -> mlua::Result<LuaString> {
     let format = format.as_bytes();
     let (mut format, mut values, mut out) = (Format::new(&format), values.into_iter(), Vec::new());
     while let Some((part, before, bytes)) = format.next(out.len())? {
@@ -160,7 +160,7 @@ fn number_of(lua: &Lua, value: Value) -> mlua::Result<f64> {
     lua.coerce_number(value)?.ok_or_else(|| failed("number expected"))
 }
 
-fn unpack(lua: &Lua, (format, data, from): (Text, Text, Option<i64>)) -> mlua::Result<MultiValue> {
+fn unpack(lua: &Lua, (format, data, from): (LuaString, LuaString, Option<i64>)) -> mlua::Result<MultiValue> {
     let (format, data) = (format.as_bytes(), data.as_bytes());
     let (mut format, mut found) = (Format::new(&format), Vec::new());
     let from = from.map_or(Some(1), |from| usize::try_from(from).ok()).filter(|from| *from > 0);

@@ -117,12 +117,12 @@ impl ReplyBuilder {
         memory::check(self.bytes)
     }
 
-    fn bytes(&mut self, text: &mlua::String) -> mlua::Result<Vec<u8>> {
+    fn bytes(&mut self, text: &mlua::LuaString) -> mlua::Result<Vec<u8>> {
         let text = text.as_bytes();
         self.count(text.len()).map(|()| text.to_vec())
     }
 
-    fn text(&mut self, text: &mlua::String) -> mlua::Result<String> {
+    fn text(&mut self, text: &mlua::LuaString) -> mlua::Result<String> {
         Ok(String::from_utf8_lossy(&self.bytes(text)?).into_owned())
     }
 

@@ -4,7 +4,7 @@
 use nokv_engine::failpoint;
 use nokv_proto::nokvpb::NodeDescription;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tonic::Status;
 
 use super::rules::*;

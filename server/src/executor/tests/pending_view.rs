@@ -3,7 +3,7 @@
 
 use nokv_engine::{Cf, Cursor, KeyRange, ReadView, WriteBatch};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::executor::pending_view::PendingView;

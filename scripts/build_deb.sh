@@ -27,12 +27,16 @@ source "$ROOT/scripts/lib/build.sh"
 # shellcheck source=scripts/lib/manual.sh
 source "$ROOT/scripts/lib/manual.sh"
 
+use_system_compiler
 NOKV=$(realpath "${NOKV_BIN:-$("$ROOT/scripts/build_release.sh")}")
 if needs_shared_rocksdb "$NOKV"; then
   echo "build_deb: $NOKV needs a shared RocksDB library; package a release build, or unset NOKV_BIN" >&2 && exit 2
 fi
 [[ $NOKV != */debug/nokv ]] || echo "build_deb: warning: $NOKV is a development build; do not deploy this package" >&2
-VERSION=$("$NOKV" -V | cut -d' ' -f2)-$REVISION
+# The dynamic linker of this machine may prefer the libraries of another compiler.
+LIBRARIES=/lib/$(dpkg-architecture --query DEB_HOST_MULTIARCH)
+VERSION=$(LD_LIBRARY_PATH=$LIBRARIES "$NOKV" -V | cut -d' ' -f2)-$REVISION ||
+  scenario_refuse "$NOKV does not run with the distribution's libraries; unset NOKV_BIN, or build with /usr/bin/c++"
 MAINTAINER="${DEBFULLNAME:-$(git -C "$ROOT" log -1 --format=%cn)} <${DEBEMAIL:-$(git -C "$ROOT" log -1 --format=%ce)}>"
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$ROOT" log -1 --format=%ct)}
 OUT=$(realpath -m "$OUT") DEPLOY=$ROOT/nokv/deploy WORK=$(mktemp -d)
@@ -77,7 +81,7 @@ echo /etc/default/nokv >DEBIAN/conffiles
 find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums
 cd "$WORK"
 cp "$DEPLOY/debian/control" debian/control
-dpkg-shlibdeps debian/nokv/usr/bin/nokv >&2
+dpkg-shlibdeps "-l$LIBRARIES" "-l/usr$LIBRARIES" debian/nokv/usr/bin/nokv >&2
 dpkg-gencontrol -Pdebian/nokv "-DMaintainer=$MAINTAINER" >&2
 PACKAGE=$OUT/nokv_${VERSION}_$(dpkg --print-architecture).deb
 dpkg-deb --root-owner-group -Zxz -z3 --build debian/nokv "$PACKAGE" >&2

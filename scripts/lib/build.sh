@@ -49,6 +49,16 @@ build_as_for_tests() { build_with_cargo --workspace --all-features --example qui
 # Runs `cargo build` with these arguments, in the environment that scripts/setup.sh provides.
 build_with_cargo() { "${BASH_SOURCE[0]%/*}/../cargo.sh" build --locked "$@" >&2; }
 
+# Makes later builds use the distribution's compiler, if PATH has another. That other compiler has its own C++ library,
+# on which a package cannot depend.
+use_system_compiler() {
+  [[ -x /usr/bin/c++ && ! $(command -v c++) -ef /usr/bin/c++ ]] || return 0
+  local cache=""
+  ! command -v ccache >/dev/null || cache="ccache "
+  export CC=$cache/usr/bin/cc CXX=$cache/usr/bin/c++
+  export "CARGO_TARGET_$(uname -m | tr '[:lower:]' '[:upper:]')_UNKNOWN_LINUX_GNU_LINKER=/usr/bin/cc"
+}
+
 # True if the binary $1 runs only beside the RocksDB library of development builds.
 needs_shared_rocksdb() { [[ $(ldd "$1" 2>/dev/null) == *librocksdb* ]]; }
 

@@ -22,8 +22,9 @@ scenario_arguments --workdir WORKDIR --release PROFILE=release -- "$@"
 ((EUID == 0)) || scenario_refuse "needs root"
 # shellcheck source=scripts/lib/build.sh
 source "$ROOT/scripts/lib/build.sh"
+[[ $PROFILE == dev ]] || use_system_compiler
 NOKV_BIN=$(build_nokv "$PROFILE")
-! needs_shared_rocksdb "$NOKV_BIN" || NOKV_BIN=$(NOKV_BIN="" build_nokv release)
+! needs_shared_rocksdb "$NOKV_BIN" || NOKV_BIN=$(use_system_compiler && NOKV_BIN="" build_nokv release)
 export NOKV_BIN
 scenario_workdir package
 # shellcheck source=scripts/lib/panics.sh

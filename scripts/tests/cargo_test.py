@@ -134,6 +134,14 @@ class Building(Machine):
         printed = self.shell('source "$0/lib/build.sh"; build_nokv release').stderr
         self.assertIn("build --locked --package nokv --bin nokv --profile release\n", printed)
 
+    @unittest.skipUnless(os.path.exists("/etc/debian_version"), "needs Debian")
+    def test_a_package_is_built_with_the_distributions_compiler(self):
+        self.program("c++", "exit 1")
+        self.program("cargo", 'env | grep -E "^(CXX|CARGO_TARGET_.*_LINKER)=" >&2; exit 1')
+        printed = self.shell('source "$0/lib/build.sh"; use_system_compiler; build_nokv release').stderr
+        self.assertRegex(printed, r"CXX=(ccache )?/usr/bin/c\+\+\n")
+        self.assertIn("_LINKER=/usr/bin/cc\n", printed)
+
     def test_the_binary_is_found_with_a_relative_cache(self):
         self.program("cargo", 'mkdir -p "$CARGO_TARGET_DIR/debug"; touch "$CARGO_TARGET_DIR/debug/nokv"')
         printed = self.shell('source "$0/lib/build.sh"; build_nokv dev', NOKV_CACHE="artifacts/relative").stdout

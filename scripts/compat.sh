@@ -44,6 +44,8 @@ source "$ROOT/scripts/lib/skip.sh"
 readonly PROGRAM_SECONDS=240
 # With this status a program cannot be built because its registry does not have the client.
 readonly NOT_TO_BE_HAD=75
+# PyPI has TiKV's client for no other version of Python.
+readonly CLIENT_PYTHON=python3.11
 
 # Each program has its build_…, which sets PROGRAM to the words that run it, and its version_…
 # If the manual has an example in that language, build_… also sets EXAMPLE to a file name and the words that run it.
@@ -76,7 +78,7 @@ version_go_older() { version_go older; }
 
 build_python() {
   local python
-  python=$(venv_python "tikv-client==$(version_python)") || return 1
+  python=$(VENV_BASE=$CLIENT_PYTHON venv_python "tikv-client==$(version_python)") || return 1
   PROGRAM=("$python" -B "$ROOT/compat/python/compat.py")
   EXAMPLE=(example.py "$python")
 }
@@ -89,7 +91,7 @@ build_java() {
   command -v javac >/dev/null || { echo "mvn is installed, but javac was not found" >&2 && return 1; }
   mvn --quiet --batch-mode --file "$ROOT/compat/java/pom.xml" dependency:build-classpath \
     "-Dmdep.outputFile=$path" || return "$NOT_TO_BE_HAD"
-  javac -Xlint:-options -cp "$(<"$path")" -d "$classes" "$ROOT/compat/java/Compat.java" || return 1
+  javac --release 25 -cp "$(<"$path")" -d "$classes" "$ROOT/compat/java/Compat.java" || return 1
   PROGRAM=(java -cp "$(<"$path"):$classes" Compat)
   EXAMPLE=(Example.java java -cp "$(<"$path")")
 }
@@ -181,5 +183,5 @@ program rust "tikv-client (Rust)" cargo
 program go "client-go (Go)" go
 program go-older "client-go (Go), older" go
 ((SECURE == 0)) || exit 0
-program python "tikv-client (Python)" python3
+program python "tikv-client (Python)" "$CLIENT_PYTHON"
 program java "tikv-client-java" mvn

@@ -10,7 +10,7 @@ source scripts/setup.sh
 # shellcheck source=scripts/lib/redis.sh
 source scripts/lib/redis.sh
 
-readonly CARGO_DENY=0.19.0 NEXTEST=0.9.132 SHELLCHECK=0.9.0
+readonly CARGO_DENY=0.19.0 NEXTEST=0.9.132 SHELLCHECK=0.11.0
 status=0
 # After Ctrl+C, conda exits as it does after a failed download.
 trap 'exit 130' INT
@@ -27,9 +27,11 @@ from_conda cargo-nextest "cargo-nextest=$NEXTEST" || true
 [[ $* != --quick ]] || exit 0
 # Debian has shellcheck too.
 from_conda shellcheck "shellcheck=$SHELLCHECK" || true
+# For TiKV's Python client, in scripts/compat.sh.
+from_conda python3.11 python=3.11 || nokv_say "Python 3.11 was not installed"
 
 # The Debian package of each program.
-declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=default-jdk-headless
+declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=openjdk-25-jdk-headless
   [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm [jq]=jq)
 [[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [faketime]=faketime [chromium]=chromium)
 [[ $* != --long ]] || packages+=([debootstrap]=debootstrap [systemd-nspawn]=systemd-container [lintian]=lintian

@@ -1,6 +1,6 @@
 module nokv/compat/go
 
-go 1.24
+go 1.27
 
 require (
 	github.com/pingcap/log v0.0.0-20211215031037-e024ba4eb0ee

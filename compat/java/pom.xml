@@ -11,11 +11,16 @@
       <artifactId>tikv-client-java</artifactId>
       <version>3.3.5</version>
     </dependency>
-    <!-- The client leaves it to the program where its log goes: here to the standard error. -->
+    <!-- The client logs to the standard error. The version of the API must match that of the logger. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-api</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>1.7.36</version>
+      <version>2.0.20</version>
     </dependency>
   </dependencies>
 </project>

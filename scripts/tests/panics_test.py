@@ -36,7 +36,7 @@ class Panics(unittest.TestCase):
         (self.folder / "nokv").write_text(PROGRAM, encoding="utf-8")
         (self.folder / "nokv").chmod(0o755)
 
-    def scenario(self, says: str) -> "subprocess.CompletedProcess[str]":
+    def scenario(self, says: str) -> subprocess.CompletedProcess[str]:
         variables = {"NOKV": str(self.folder / "nokv"), "WORKDIR": str(self.folder / "work"), "SAYS": says}
         return subprocess.run(
             ["bash", "-c", SCENARIO, SCRIPTS], env=os.environ | variables, capture_output=True, text=True, check=False

@@ -10,7 +10,7 @@ source scripts/lib/rocksdb.sh
 
 # Cargo knows our crates by relative paths and modification times, and would take those of another checkout for ours.
 if [[ $(cat "$CARGO_TARGET_DIR/checkout" 2>/dev/null) != "$(pwd -P)" ]]; then
-  rm -rf "$CARGO_TARGET_DIR"/{,*/}*/.fingerprint/nokv-*
+  rm -rf "$CARGO_TARGET_DIR"/{,*/}*/build/nokv{,-*}/*/fingerprint
   pwd -P >"$CARGO_TARGET_DIR/checkout"
 fi
 

@@ -4,6 +4,7 @@ import os
 import pathlib
 import re
 import shlex
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -17,6 +18,11 @@ PROGRAMS = {
     "micromamba": 'echo "$*" >>"$NOKV_CACHE/asked"; mkdir -p "$5/lib"; touch "$5/lib/librocksdb.so"; exit $CONDA_EXIT',
     "apt-get": "exit 1",
     "sudo": "exit 1",
+}
+CRATES = {
+    "Cargo.toml": 'package = { name = "nokv", edition = "2024" }\ndependencies.nokv-clock.path = "clock"\n[workspace]',
+    "src/main.rs": 'fn main() { println!("{}", nokv_clock::NAME) }',
+    "clock/Cargo.toml": 'package = { name = "nokv-clock", edition = "2024" }',
 }
 NODE = """echo "ready: $1 [$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"
 case $1 in
@@ -85,17 +91,18 @@ class Linking(Machine):
         self.assertEqual(self.cargo("build --test", RUSTC_WRAPPER="echo").stdout, "rustc --test -C opt-level=0\n")
 
     def test_the_crates_of_another_checkout_are_compiled_again(self):
-        self.cargo("build")
-        ours, other = (self.folder / "target/debug/.fingerprint" / name for name in ["nokv-clock-1", "tokio-1"])
-        ours.mkdir(parents=True)
-        other.mkdir()
-        cross = self.folder / "target/triple/release/.fingerprint/nokv-1"
-        cross.mkdir(parents=True)
-        self.cargo("build")
-        self.assertTrue(ours.exists())
-        (self.folder / "target/checkout").write_text("/elsewhere\n")
-        self.cargo("build")
-        self.assertEqual((ours.exists(), cross.exists(), other.exists()), (False, False, True))
+        """With the real cargo, because the layout of its target folder changes between releases."""
+        (self.folder / "cargo").unlink()
+        for checkout in ["first", "second"]:
+            for name, text in {**CRATES, "clock/src/lib.rs": f'pub const NAME: &str = "{checkout}";'}.items():
+                (self.folder / checkout / name).parent.mkdir(parents=True, exist_ok=True)
+                (self.folder / checkout / name).write_text(text)
+            shutil.copytree(ROOT / "scripts", self.folder / checkout / "scripts")
+            shutil.copy(ROOT / "rust-toolchain.toml", self.folder / checkout)
+        for target in ["", "--target host-tuple"]:
+            for checkout in ["first", "second"]:
+                done = self.shell(f"{checkout}/scripts/cargo.sh run --quiet --release {target}")
+                self.assertEqual(done.stdout, f"{checkout}\n", done.stderr)
 
     def test_a_failed_installation_is_not_used_and_is_repeated(self):
         failed = self.cargo("build", CONDA_EXIT="1")

@@ -88,7 +88,6 @@ version_python() { sed -n 's/^tikv-client==//p' "$ROOT/compat/python/requirement
 # Compiled into a folder of its own, beside the client, which Maven fetches.
 build_java() {
   local classes="$WORKDIR/programs/java" path="$WORKDIR/programs/java.path"
-  command -v javac >/dev/null || { echo "mvn is installed, but javac was not found" >&2 && return 1; }
   mvn --quiet --batch-mode --file "$ROOT/compat/java/pom.xml" dependency:build-classpath \
     "-Dmdep.outputFile=$path" || return "$NOT_TO_BE_HAD"
   javac --release 25 -cp "$(<"$path")" -d "$classes" "$ROOT/compat/java/Compat.java" || return 1

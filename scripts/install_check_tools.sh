@@ -31,7 +31,7 @@ from_conda shellcheck "shellcheck=$SHELLCHECK" || true
 from_conda python3.11 python=3.11 || nokv_say "Python 3.11 was not installed"
 
 # The Debian package of each program.
-declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven [javac]=openjdk-25-jdk-headless
+declare -A packages=([shellcheck]=shellcheck [go]=golang-go [mvn]=maven
   [column]=bsdextrautils [redis-cli]=redis-tools [npm]=npm [jq]=jq)
 [[ $* != --long ]] || packages+=([tclsh]=tcl [ip]=iproute2 [faketime]=faketime [chromium]=chromium)
 [[ $* != --long ]] || packages+=([debootstrap]=debootstrap [systemd-nspawn]=systemd-container [lintian]=lintian
@@ -46,6 +46,9 @@ if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
   nokv_say "failed to install ${missing[*]}; install them with your package manager"
   status=1
 fi
+
+# Debian 12 lacks this package, which must not keep the others from being installed.
+command -v javac >/dev/null || nokv_apt_install openjdk-25-jdk-headless || nokv_say "Java 25 was not installed"
 
 # Compiling it takes several minutes.
 from_conda cargo-deny "cargo-deny=$CARGO_DENY" ||

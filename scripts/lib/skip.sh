@@ -16,6 +16,9 @@ skip() {
 lacks() {
   local module="${BASH_SOURCE[0]%/*}/../../compat/go" needed found
   command -v "$1" >/dev/null || { echo "$1 is not installed" && return 0; }
+  if [[ $1 == mvn ]] && ! javac --release 25 --version >/dev/null 2>&1; then
+    echo "Java 25 or later is not installed" && return 0
+  fi
   [[ $1 == go ]] || return 1
   needed=$(sed -n 's/^go //p' "$module/go.mod")
   # In that folder, Go 1.21 and later may download the release that the module asks for.

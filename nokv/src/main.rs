@@ -7,14 +7,15 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Lets the allocator return parts of a huge page. By default it returns only whole ranges of 2 MiB, so a few live
+/// blocks would keep a node above its memory limit.
+fn configure_allocator() {
+    mimalloc::option_set(mimalloc::sys::mi_option_allow_thp, 1);
+}
+
 /// Returns the free memory of this thread, and of the allocator's arenas, to the system.
-#[allow(unsafe_code)]
 fn release_free_memory() {
-    // SAFETY: this is the signature in `mimalloc.h`. Any thread may call the function at any time.
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 /// The same, and also the free memory of the C library's allocator, which RocksDB uses.
@@ -32,8 +33,34 @@ fn release_all_free_memory() {
 }
 
 fn main() -> ExitCode {
+    configure_allocator();
     nokv_gateway::redis::release_script_memory_with(release_free_memory);
     nokv::node::release_free_memory_with(release_all_free_memory);
     nokv::logging::abort_on_panic();
     nokv::cli::run()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resident_mib() -> usize {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        kib.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
+    }
+
+    #[test]
+    fn free_memory_between_live_blocks_is_released() {
+        configure_allocator();
+        // As on a node with a memory limit.
+        nix::sys::prctl::set_thp_disable(true).unwrap();
+        let before = resident_mib();
+        let blocks = Vec::from_iter((0..1 << 16).map(|_| vec![1_u8; 4096]));
+        assert!(resident_mib() > before + 200);
+        let live = Vec::from_iter(blocks.into_iter().step_by(200));
+        release_free_memory();
+        let kept = resident_mib().saturating_sub(before);
+        assert!(kept < 100, "{} blocks of 4 KiB keep {kept} MiB resident", live.len());
+    }
 }

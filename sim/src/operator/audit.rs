@@ -134,6 +134,11 @@ impl Story {
     }
 
     pub(super) async fn send_write(&mut self, tenant: Tenant, mut write: Write) -> Fallible<Ending> {
+        if let (Tenant::Space(_) | Tenant::Account(_), Write::Clear) = (tenant, &write)
+            && let Some(copy) = &mut self.cluster_mut(self.at.0).old_disks
+        {
+            copy.dropped.push(tenant);
+        }
         let (cluster, mut pairs) = (self.addr(), self.latest(self.addr(), tenant));
         let before = cluster.now().await?;
         if let (Tenant::Space(name), Write::Clear) = (tenant, &write) {

@@ -31,6 +31,8 @@ pub(super) struct OldDisks {
     pub(super) at: u64,
     /// The earliest timestamp from which on the cluster may have had `data`.
     pub(super) since: u64,
+    /// The spaces and accounts that were dropped after the copy.
+    pub(super) dropped: Vec<Tenant>,
 }
 
 impl Story {
@@ -60,8 +62,8 @@ impl Story {
         let (disks, data) = (DiskCopy::of(&self.addr().world)?, self.timeline(self.at.0).latest());
         let is_closed = self.has_closed_regions();
         let cluster = self.cluster_mut(self.at.0);
-        cluster.old_disks =
-            Some(OldDisks { disks, data, is_standby: cluster.is_standby, is_closed, at: cluster.settled, since });
+        let (is_standby, at) = (cluster.is_standby, cluster.settled);
+        cluster.old_disks = Some(OldDisks { disks, data, is_standby, is_closed, at, since, dropped: Vec::new() });
         self.note(format_args!("the disks are copied"));
         self.write().await
     }

@@ -29,7 +29,8 @@ impl Story {
     /// Takes a copy of the disks, or puts back those of stores.
     pub(super) async fn rewind_stores(&mut self) -> Fallible {
         let index = self.at.0;
-        let Some(OldDisks { disks, data, is_standby, is_closed, at, .. }) = self.cluster_mut(index).old_disks.take()
+        let Some(OldDisks { disks, data, is_standby, is_closed, at, dropped, .. }) =
+            self.cluster_mut(index).old_disks.take()
         else {
             return self.copy_disks().await;
         };
@@ -47,7 +48,6 @@ impl Story {
         let stays_closed = (record.fenced || is_following) && self.has_closed_regions();
         self.begin_update().await?;
         self.forget_deletions();
-        let dropped = self.dropped_since(at);
         if stores.len() > 1 && self.choice.chance(500) && self.mix_disks(&disks, stores.clone(), &record).await? {
             return Ok(());
         }
@@ -106,13 +106,6 @@ impl Story {
             self.record_remains(tenant, at, &states).await?;
         }
         Ok(())
-    }
-
-    /// The spaces and accounts that may have been dropped at or after the timestamp `since`.
-    fn dropped_since(&self, since: u64) -> Vec<Tenant> {
-        let was_empty = |tenant| self.states(&[self.addr().id], tenant, since..=u64::MAX).iter().any(Pairs::is_empty);
-        let can_be_dropped = |tenant| matches!(tenant, Tenant::Space(_) | Tenant::Account(_));
-        self.tenants.iter().copied().filter(|&tenant| can_be_dropped(tenant) && was_empty(tenant)).collect()
     }
 
     /// The members beside `stores`. A lost store stays one if it left nothing to recover.

@@ -110,7 +110,7 @@ impl Request<'_> {
         let AwsCredential { key_id, secret_key, token } = &*self.credential;
         let mut reason = describe(error, &[token.as_deref().unwrap_or_default(), secret_key, key_id]);
         reason.extend(self.stale.as_ref().map(|error| format!("; the credentials were not reloaded: {error}")));
-        // The library has no variant for a full server, or for a listing that was refused.
+        // The library has no variant for some statuses, such as that of a full server.
         let has_status = |status| reason.contains(&format!("status code: {status} "));
         let is_permanent = [401, 403, 404, 501, 507].into_iter().any(has_status)
             || has_code(error, &["InvalidRequest", "InvalidArgument", "MissingContentMD5"]);

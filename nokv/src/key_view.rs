@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_proto::nokvpb::SpaceName;
+use nokv_proto::text::escaped;
 use nokv_server::names::Target;
 use nokv_spaces::{AccountId, Kind, Space, SpaceId};
 use nokv_topology::KeyText;
@@ -95,13 +96,13 @@ impl Names {
         let (id, is_common) = (space.id.0, space.account == AccountId::NONE);
         let owner = match &named {
             _ if is_common => String::new(),
-            Some(target) => format!(" of {}", target.account.escape_debug()),
+            Some(target) => format!(" of {}", escaped(&target.account)),
             None => format!(" of account #{}", space.account.0),
         };
         match (space.kind, named) {
             (Kind::Space, Some(target)) => target.to_string(),
             (Kind::Space, None) => format!("{} #{id}{owner}", if is_common { "space" } else { "bucket" }),
-            (Kind::Database, Some(target)) => format!("Redis database {}{owner}", target.name.escape_debug()),
+            (Kind::Database, Some(target)) => format!("Redis database {}{owner}", escaped(&target.name)),
             (Kind::Database, None) => format!("Redis space #{id}{owner}"),
             (Kind::Index, _) => format!("index of {}", self.label(Space { kind: Kind::Space, ..space })),
             (Kind::Replay, _) => format!("idempotency keys{owner}"),

@@ -55,6 +55,8 @@ pub mod history;
 #[doc(hidden)]
 pub mod jobs;
 mod restore;
+#[doc(hidden)]
+pub mod text;
 mod tiny_kv_calls;
 #[doc(hidden)]
 pub mod values;

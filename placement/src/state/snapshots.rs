@@ -2,6 +2,7 @@
 //! Nothing is copied; the safe point does not pass it.
 
 use nokv_engine::WriteBatch;
+use nokv_proto::text::is_invisible;
 
 use super::records::{Records, SnapshotRecord};
 use super::safe_points::check_name;
@@ -47,10 +48,7 @@ impl State {
 /// Checks a snapshot's name: it must be possible to type it again, from what `snapshot list` shows.
 fn check_snapshot_name(name: &str) -> Result<(), Refusal> {
     check_name(name)?;
-    // What would be escaped to be seen, apart from quotes, which can be.
-    let is_quote = |c: &char| matches!(c, '"' | '\'' | '\\');
-    let seen: String = name.chars().filter(|c| !is_quote(c)).collect();
-    if seen.escape_debug().count() != seen.chars().count() || name.trim() != name {
+    if name.contains(is_invisible) || name.trim() != name {
         return Err(Refusal::Wrong(
             "a snapshot name must not contain invisible characters, or begin or end with whitespace",
         ));

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, Variadic, VmState};
+use nokv_proto::text::escaped;
 use slog::{Logger, debug, info, warn};
 use tokio::sync::{mpsc, oneshot};
 
@@ -288,7 +289,8 @@ fn write_log(lua: &Lua, args: &Variadic<Value>, log: &Logger) -> mlua::Result<(b
     check_size(texts)?;
     let texts: Vec<_> = texts.iter().filter_map(values::argument).collect();
     // Line breaks would forge log records, and control characters would reach the reader's terminal.
-    let text: String = String::from_utf8_lossy(&texts.join(&b' ')).escape_debug().take(LOGGED_CHARS_MAX).collect();
+    let text: String = String::from_utf8_lossy(&texts.join(&b' ')).chars().take(LOGGED_CHARS_MAX).collect();
+    let text: String = escaped(&text).chars().take(LOGGED_CHARS_MAX).collect();
     match level {
         0 | 1 => debug!(log, "script log message"; "text" => text),
         2 => info!(log, "script log message"; "text" => text),

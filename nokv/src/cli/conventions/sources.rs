@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use nokv_proto::text::escaped;
 use nokv_proto::values;
 
 use super::{config_file, parse_alone, paths};
@@ -94,7 +95,7 @@ fn of_variables<'a>(server: &'a Command, variables: &[(OsString, OsString)]) -> 
         }
         let name = variable.strip_prefix(&prefix).filter(|name| !is_injected(name, &value.to_string_lossy()));
         let Some(name) = name else { continue };
-        let origin = variable.escape_debug().to_string();
+        let origin = escaped(&variable);
         let flag = find(server, name);
         if value.is_empty() && !flag.is_some_and(must_not_be_empty) {
             continue;

@@ -4,6 +4,7 @@
 use clap::{Args, Subcommand};
 use nokv_client::{Client, Sharding};
 use nokv_gateway::{BucketInfo, create_bucket, list_buckets};
+use nokv_proto::text::escaped;
 use nokv_server::names::Target;
 use serde_json::{Value, json};
 
@@ -72,7 +73,7 @@ fn table(buckets: &[BucketInfo]) -> Answer {
             format!("{}/{}", bucket.account, bucket.name),
             shard_by(bucket),
             bucket.sharding.as_ref().map(|sharding| sharding.shards().to_string()).unwrap_or_default(),
-            bucket.indexes.join(",").escape_debug().to_string(),
+            escaped(&bucket.indexes.join(",")),
         ]);
     }
     Answer::ok(table.render())

@@ -3,6 +3,7 @@
 
 use clap::{Args, Subcommand};
 use nokv_client::{Client, Sharding, Space};
+use nokv_proto::text::escaped;
 use nokv_spaces::Directory;
 use serde_json::{Value, json};
 
@@ -160,7 +161,7 @@ async fn list(client: &Client, json: bool) -> Result<Answer, Failure> {
     for space in &spaces {
         let shards = space.sharding().map(|sharding| sharding.shards().to_string()).unwrap_or_default();
         let two_way = if space.is_two_way() { "yes" } else { "no" }.to_owned();
-        table.row([space.name().escape_debug().to_string(), id(space).to_string(), shard_by(space), shards, two_way]);
+        table.row([escaped(space.name()), id(space).to_string(), shard_by(space), shards, two_way]);
     }
     Ok(Answer::ok(table.render()))
 }

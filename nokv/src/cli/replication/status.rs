@@ -3,6 +3,7 @@
 
 use nokv_proto::nokvpb::ReplicationRecord;
 use nokv_proto::nokvpb::replication_record::{Phase, Role};
+use nokv_proto::text::escaped;
 use serde_json::json;
 
 use crate::cli::cluster::placement_calls::said;
@@ -31,7 +32,7 @@ pub(super) async fn status(cluster: &ClusterArgs) -> Result<Answer, Failure> {
     }
     let (state, resolved) = (record.shown_state(), resolved(&record));
     let mode = (record.role() == Role::Primary).then(|| word(record.mode().as_str_name()));
-    let (peer, address) = (record.peer_cluster_id, record.peer_address.escape_debug());
+    let (peer, address) = (record.peer_cluster_id, escaped(&record.peer_address));
     let mut text = format!("role:      {role}\nstate:     {state}\npeer:      {address} (cluster {peer})");
     text.extend(mode.as_ref().map(|mode| format!("\nmode:      {mode}")));
     text.extend(resolved.map(|resolved| format!("\nresolved:  {resolved} ({})", date_of(resolved))));

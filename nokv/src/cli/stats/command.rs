@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use nokv_proto::text::escaped;
 use nokv_raftstore::records::Liveness;
 use nokv_raftstore::{StoreIdent, load_regions};
 use serde_json::Value;
@@ -63,10 +64,10 @@ pub(crate) fn write_lines(text: &mut String, path: &str, value: &Value) {
     match value {
         Value::Object(fields) => fields.iter().for_each(|(name, value)| {
             let dot = if path.is_empty() { "" } else { "." };
-            write_lines(text, &format!("{path}{dot}{}", name.escape_debug()), value);
+            write_lines(text, &format!("{path}{dot}{}", escaped(name)), value);
         }),
         Value::Array(elements) => elements.iter().for_each(|element| {
-            let field = |(name, value): (&String, _)| format!("{}={}", name.escape_debug(), scalar(value));
+            let field = |(name, value): (&String, _)| format!("{}={}", escaped(name), scalar(value));
             let fields = element.as_object().map(|fields| fields.iter().map(field).collect::<Vec<_>>().join(" "));
             let _ = writeln!(text, "{path:<26} {}", fields.unwrap_or_else(|| scalar(element)));
         }),

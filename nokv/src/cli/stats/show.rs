@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use nokv_proto::metapb::Region;
 use nokv_proto::nokvpb::{HotKey, StoreStatistics};
+use nokv_proto::text::escaped;
 use nokv_server::statistics::{CallRates, Rates, RegionRates};
 use nokv_topology::RegionConfig;
 use serde_json::{Value, json};
@@ -53,7 +54,7 @@ impl Load<'_> {
         let mut text = self.store_table();
         for store in &self.stores {
             match (store.statistics, store.rates.as_ref().map(|rates| rates.limited_per_second)) {
-                (Err(reason), _) => text += &format!("store {} is unavailable: {}\n", store.id, reason.escape_debug()),
+                (Err(reason), _) => text += &format!("store {} is unavailable: {}\n", store.id, escaped(reason)),
                 (_, Some(limited)) if limited > 0.0 => {
                     text += &format!("store {} rejects {limited:.1} writes/s by --max-writes-per-key\n", store.id);
                 }

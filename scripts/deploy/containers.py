@@ -64,7 +64,9 @@ class Engine:
     def __init__(self, binary: Path, workdir: Path) -> None:
         self.workdir, self.root = workdir, workdir / "image"
         self.entrypoint: list[str] = json.loads(instruction("ENTRYPOINT"))
-        files = {path: path for path in re.findall(r"(/\S+) \(0x", run("ldd", binary))}
+        # The image has no ld.so.cache, so libraries go where the dynamic linker looks by default.
+        needed = re.findall(r"(=> )?(/\S+) \(0x", run("ldd", binary))
+        files = {f"/usr/lib/{Path(path).name}" if is_library else path: path for is_library, path in needed}
         for inside, outside in {**files, "/usr/local/bin/nokv": binary}.items():
             shutil.copy(outside, self.directory(str(Path(inside).parent)) / Path(inside).name)
         (self.directory("/etc") / "nsswitch.conf").write_text("hosts: files\n")

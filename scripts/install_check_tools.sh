@@ -9,6 +9,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/setup.sh
 # shellcheck source=scripts/lib/redis.sh
 source scripts/lib/redis.sh
+# shellcheck source=scripts/lib/skip.sh
+source scripts/lib/skip.sh
 
 readonly CARGO_DENY=0.19.0 NEXTEST=0.9.132 SHELLCHECK=0.11.0
 status=0
@@ -48,7 +50,7 @@ if ((${#missing[@]} > 0)) && ! nokv_apt_install "${missing[@]}"; then
 fi
 
 # Debian 12 lacks this package, which must not keep the others from being installed.
-command -v javac >/dev/null || nokv_apt_install openjdk-25-jdk-headless || nokv_say "Java 25 was not installed"
+has_java_25 || nokv_apt_install openjdk-25-jdk-headless || nokv_say "Java 25 was not installed"
 
 # Compiling it takes several minutes.
 from_conda cargo-deny "cargo-deny=$CARGO_DENY" ||

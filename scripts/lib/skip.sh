@@ -12,11 +12,13 @@ skip() {
   [[ -z ${NOKV_SKIPPED:-} ]] || echo "$1" >>"$NOKV_SKIPPED"
 }
 
+has_java_25() { javac --release 25 --version >/dev/null 2>&1; }
+
 # lacks PROGRAM: true, and prints why, if the program cannot be used. The Go of Debian 12 is too old for compat/go.
 lacks() {
   local module="${BASH_SOURCE[0]%/*}/../../compat/go" needed found
   command -v "$1" >/dev/null || { echo "$1 is not installed" && return 0; }
-  if [[ $1 == mvn ]] && ! javac --release 25 --version >/dev/null 2>&1; then
+  if [[ $1 == mvn ]] && ! has_java_25; then
     echo "Java 25 or later is not installed" && return 0
   fi
   [[ $1 == go ]] || return 1

@@ -157,6 +157,15 @@ class Building(Machine):
 
 
 class Testing(Machine):
+    def test_java_is_installed_only_if_the_jdk_is_too_old(self):
+        self.program("id", "echo 0")
+        self.program("apt-get", 'echo "$*"')
+        self.program("redis-server", "echo Redis v=7.0.15")
+        for release in [21, 25]:
+            self.program("javac", f"(($2 <= {release}))")
+            printed = self.shell('"$0/install_check_tools.sh"').stderr
+            self.assertEqual("--no-install-recommends openjdk-25" in printed, release < 25, printed)
+
     def test_tests_do_not_inherit_the_users_cluster(self):
         self.program("cargo", 'echo "[$NOKV_ADDR$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"')
         done = self.shell('"$0/test.sh"', NOKV_ADDR="a", NOKV_CERTS_DIR="b", NOKV_TOKEN_FILE="c")

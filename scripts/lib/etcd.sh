@@ -1,7 +1,7 @@
 # Fetching etcd, to measure beside ours, for the scripts that source this file. The caller sources nodes.sh first.
 # shellcheck shell=bash
 
-readonly ETCD_VERSION=3.7.4
+readonly ETCD_VERSION=3.7.5
 
 # Sets ETCD_DIR, where `etcd` is: $ETCD_BIN_DIR, or a cache folder that is filled once.
 etcd_fetch() {

@@ -166,6 +166,13 @@ class Testing(Machine):
             printed = self.shell('"$0/install_check_tools.sh"').stderr
             self.assertEqual("--no-install-recommends openjdk-25" in printed, release < 25, printed)
 
+    def test_a_skipped_java_step_names_the_old_jdk(self):
+        self.program("mvn", "true")
+        for release, reason in [(21, "the javac in PATH is missing or older than Java 25\n"), (25, "")]:
+            self.program("javac", f"(($2 <= {release}))")
+            done = self.shell('source "$0/lib/skip.sh"; lacks mvn')
+            self.assertEqual((done.returncode == 0, done.stdout), (release < 25, reason))
+
     def test_tests_do_not_inherit_the_users_cluster(self):
         self.program("cargo", 'echo "[$NOKV_ADDR$NOKV_CERTS_DIR$NOKV_TOKEN_FILE]"')
         done = self.shell('"$0/test.sh"', NOKV_ADDR="a", NOKV_CERTS_DIR="b", NOKV_TOKEN_FILE="c")

@@ -11,7 +11,7 @@ use rocksdb::checkpoint::Checkpoint;
 
 use super::engine::RocksEngine;
 use super::error::from_rocks;
-use super::synced::{ManifestPrefix, synced_manifest};
+use super::synced::ManifestPrefix;
 use crate::watermark::{Location, Watermark};
 use crate::{Error, Result, marker};
 
@@ -46,7 +46,10 @@ impl RocksEngine {
         let sequence = self.shared.db.latest_sequence_number();
         let checkpoint = Checkpoint::new(&*self.shared.db).map_err(from_rocks)?;
         checkpoint.create_checkpoint(copy).map_err(from_rocks)?;
-        let manifest = synced_manifest(copy, ManifestPrefix::default()).map_err(&disk)?;
+        // RocksDB has synced the whole manifest of the copy.
+        let empty = ManifestPrefix::current(copy).map_err(&disk)?.unwrap_or_default();
+        let file = File::open(copy.join(empty.name())).map_err(&disk)?;
+        let manifest = empty.extended(&file, u64::MAX).map_err(&disk)?;
         Watermark::open(&Location::of(copy)?.watermark, manifest.marks(sequence)).sync().map_err(&disk)?;
         marker::copy(self.shared.db.path(), copy).map_err(disk)
     }

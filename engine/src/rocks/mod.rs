@@ -15,6 +15,7 @@
 //! | `growth.rs`, `commit_levels.rs` | sizes of tables, write buffers and levels, which follow the data |
 //! | `open.rs` | opening, or saying why not |
 //! | `synced.rs`, `inspect.rs` | the watermark; the checks for lost data that come before an opening |
+//! | `manifest_size.rs` | how much of the manifest RocksDB has synced |
 //! | `verify.rs` | reading everything, to find damaged tables and blob files |
 //! | `salvage/` | reading what is left of a damaged database |
 //! | `short_disk.rs` | the same on a disk that is full |
@@ -52,6 +53,7 @@ mod import;
 mod inspect;
 mod kept_iterator;
 mod layout;
+mod manifest_size;
 mod open;
 mod options;
 mod pressure;

@@ -5,7 +5,10 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
+use rocksdb::DB;
+
 use super::engine::Shared;
+use super::manifest_size::synced_manifest_size;
 use crate::raft_keys::UNUSED_KEY;
 use crate::watermark::Marks;
 use crate::{Cf, Error, Result, WriteBatch};
@@ -76,7 +79,7 @@ impl Shared {
         self.note_manifest().map_err(|error| self.failure.remember(error))
     }
 
-    /// Records the manifest as it is now, and syncs the watermark.
+    /// Records the synced part of the manifest, and syncs the watermark.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -86,7 +89,7 @@ impl Shared {
         }
         let disk =
             |error| Error::Disk(format!("the manifest or the watermark in {}: {error}", self.db.path().display()));
-        match synced_manifest(self.db.path(), ManifestPrefix::of(self.watermark.marks())) {
+        match synced_manifest(&self.db, ManifestPrefix::of(self.watermark.marks())) {
             Ok(prefix) => self.watermark.raise(|marks| {
                 let [sequence, ..] = *marks;
                 *marks = prefix.max(ManifestPrefix::of(*marks)).marks(sequence);
@@ -99,18 +102,12 @@ impl Shared {
     }
 }
 
-/// All of the current manifest, of which `known` may be the beginning. It is on disk when this returns: a compaction
-/// may have appended to it a moment ago.
-pub(super) fn synced_manifest(directory: &Path, known: ManifestPrefix) -> io::Result<ManifestPrefix> {
-    let Some(current) = ManifestPrefix::current(directory)? else { return Ok(known) };
-    let file = File::open(directory.join(current.name()))?;
-    let is_new = current.number != known.number;
-    let prefix = if is_new { current } else { known }.extended(&file, u64::MAX)?;
-    if prefix != known {
-        file.sync_data()?;
-    }
-    if is_new {
-        File::open(directory)?.sync_all()?;
-    }
-    Ok(prefix)
+/// The part of the manifest that RocksDB has synced. `known` is an earlier result.
+///
+/// Only RocksDB knows that part. If a background sync has failed, the file still appears to contain the lost bytes,
+/// and a second sync succeeds without writing those bytes.
+fn synced_manifest(db: &DB, known: ManifestPrefix) -> io::Result<ManifestPrefix> {
+    let (number, bytes) = synced_manifest_size(db)?;
+    let prefix = if number == known.number { known } else { ManifestPrefix { number, ..ManifestPrefix::default() } };
+    prefix.extended(&File::open(db.path().join(prefix.name()))?, bytes.saturating_sub(prefix.bytes))
 }

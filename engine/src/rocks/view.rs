@@ -1,5 +1,4 @@
-//! A read view on RocksDB: a snapshot that keeps the database open for as long as the view lives. This file contains
-//! the crate's only unsafe code.
+//! A read view on RocksDB: a snapshot that keeps the database open for as long as the view lives.
 
 use std::cmp::Ordering;
 use std::fmt;

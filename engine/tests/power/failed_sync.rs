@@ -1,7 +1,10 @@
 //! A sync fails: what it was to write may be lost for good, whatever a later sync says. The engine must end all
 //! writing, loudly, and what was acknowledged must be there after a restart, be it by a cut of the power.
 
-use nokv_engine::{Engine as _, Error, RocksEngine};
+use std::thread;
+use std::time::Duration;
+
+use nokv_engine::{Cf, Engine as _, Error, RocksEngine, WriteBatch};
 
 use crate::disk::{Cut, Disk};
 use crate::record::{Event, Recording};
@@ -53,6 +56,43 @@ fn a_failed_sync_ends_all_writing_and_loses_nothing_acknowledged() {
         }
     }
     assert!(struck > FAILING.len() / 2, "only {struck} syncs failed: there were no more");
+}
+
+#[test]
+fn a_shutdown_after_a_failed_background_sync_of_the_manifest_leaves_a_database_that_opens() {
+    for closes in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let recording = Recording::begin(directory.path(), None);
+        let engine = RocksEngine::open(directory.path(), &steps::options()).unwrap();
+        let mut batch = WriteBatch::new();
+        (0..100).for_each(|key| batch.put(Cf::Raw, &[key], &[7; 1_000]));
+        engine.write(&batch, true).unwrap();
+        let acknowledged = steps::read(&engine);
+
+        // The write buffer is full, so the next write starts a flush. No later write notices that the flush fails.
+        let writer = thread::current().id();
+        recording.fail_next_sync(move |path| {
+            thread::current().id() != writer && path.to_string_lossy().starts_with("MANIFEST-")
+        });
+        batch.clear();
+        batch.delete(Cf::Raw, b"absent");
+        // The write fails if the flush has already failed.
+        let _ = engine.write(&batch, false);
+        while engine.statistics().unwrap().background_errors == 0 {
+            thread::sleep(Duration::from_millis(1));
+        }
+        if closes {
+            // Closing may report the failure or succeed, because the write-ahead log has all writes.
+            let _ = engine.close();
+        }
+        drop(engine);
+
+        let (mut disk, left) = (Disk::default(), tempfile::tempdir().unwrap());
+        recording.end().iter().for_each(|event| disk.happen(event));
+        disk.leave(Cut::Worst, &mut fastrand::Rng::with_seed(0), left.path());
+        let engine = RocksEngine::open(left.path(), &steps::options()).unwrap();
+        assert_eq!(steps::read(&engine), acknowledged, "closes: {closes}");
+    }
 }
 
 #[test]

@@ -63,6 +63,8 @@ struct Record {
     events: Vec<Event>,
     /// Syncs until one fails, if one is to.
     syncs_left: Option<u64>,
+    /// Selects the syncs that are counted. Runs on the thread that syncs.
+    is_counted: Box<dyn Fn(&Path) -> bool + Send>,
 }
 
 static RECORD: Mutex<Option<Record>> = Mutex::new(None);
@@ -79,8 +81,16 @@ impl Recording {
     pub fn begin(root: &Path, failing_sync: Option<u64>) -> Self {
         let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let root = root.canonicalize().unwrap();
-        *lock() = Some(Record { root, events: Vec::new(), syncs_left: failing_sync });
+        *lock() = Some(Record { root, events: Vec::new(), syncs_left: failing_sync, is_counted: Box::new(|_| true) });
         Recording { _turn: turn }
+    }
+
+    /// Makes the next sync fail for which `is_selected` returns true. `is_selected` runs on the thread that syncs.
+    pub fn fail_next_sync(&self, is_selected: impl Fn(&Path) -> bool + Send + 'static) {
+        if let Some(record) = lock().as_mut() {
+            record.syncs_left = Some(0);
+            record.is_counted = Box::new(is_selected);
+        }
     }
 
     /// Adds a line of the workload's own.
@@ -122,8 +132,8 @@ impl Record {
         Some(self.of_descriptor(at)?.join(path))
     }
 
-    fn sync_is_to_fail(&mut self) -> bool {
-        match self.syncs_left.as_mut() {
+    fn sync_is_to_fail(&mut self, path: &Path) -> bool {
+        match self.syncs_left.as_mut().filter(|_| (self.is_counted)(path)) {
             Some(0) => {
                 self.syncs_left = None;
                 true
@@ -204,7 +214,7 @@ fn fail_synced_write(descriptor: c_int) -> bool {
     let mut record = lock();
     let path = record.as_ref().and_then(|record| record.of_descriptor(descriptor));
     let (Some(record), Some(path)) = (record.as_mut(), path) else { return false };
-    let fails = record.sync_is_to_fail();
+    let fails = record.sync_is_to_fail(&path);
     if fails {
         record.events.push(Event::SyncFailed { path });
     }
@@ -215,7 +225,7 @@ fn sync(descriptor: c_int, call: c_long) -> c_int {
     let mut record = lock();
     let path = record.as_ref().and_then(|record| record.of_descriptor(descriptor));
     if let (Some(record), Some(path)) = (record.as_mut(), path.clone())
-        && record.sync_is_to_fail()
+        && record.sync_is_to_fail(&path)
     {
         record.events.push(Event::SyncFailed { path });
         // SAFETY: the place of this thread's error number.

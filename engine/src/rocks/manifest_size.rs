@@ -1,16 +1,18 @@
-//! Asks RocksDB how much of its manifest is on disk. The `rocksdb` crate does not wrap this call of the C API.
+//! Asks RocksDB how much of its manifest is on disk.
+//! The `rocksdb` crate does not wrap this call of the C API.
 
 use std::ffi::CStr;
-use std::{io, ptr};
+use std::ptr;
 
 use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, DB};
 
 /// The file number and the synced size of the current manifest. RocksDB advances both only after a successful sync.
+/// Returns `None` if RocksDB cannot list the directory, or its subdirectory `archive`.
 ///
-/// The call lists the directory, so its cost grows with the number of files.
+/// The call is slow: RocksDB lists the directory, deletes obsolete files, and waits for deletions in progress.
 #[allow(unsafe_code, reason = "calls RocksDB's C API")]
-pub(super) fn synced_manifest_size(db: &DB) -> io::Result<(u64, u64)> {
+pub(super) fn synced_manifest_size(db: &DB) -> Option<(u64, u64)> {
     // SAFETY: `db` is open for the whole call. RocksDB returns either a list or an error string, and every index is
     // below the length of that list. Each allocation is freed once, after its last use.
     unsafe {
@@ -21,9 +23,8 @@ pub(super) fn synced_manifest_size(db: &DB) -> io::Result<(u64, u64)> {
         let files = ffi::rocksdb_get_livefiles_storage_info(db.as_raw_ptr(), options, &raw mut error);
         ffi::rocksdb_livefiles_storage_info_options_destroy(options);
         if !error.is_null() {
-            let message = CStr::from_ptr(error).to_string_lossy().into_owned();
             ffi::rocksdb_free(error.cast());
-            return Err(io::Error::other(message));
+            return None;
         }
         let manifest = (0..ffi::rocksdb_livefiles_storage_info_count(files)).find_map(|index| {
             let name = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_relative_filename(files, index));
@@ -32,6 +33,6 @@ pub(super) fn synced_manifest_size(db: &DB) -> io::Result<(u64, u64)> {
             name.to_bytes().starts_with(b"MANIFEST-").then_some((number, bytes))
         });
         ffi::rocksdb_livefiles_storage_info_destroy(files);
-        manifest.ok_or_else(|| io::Error::other("RocksDB lists no manifest"))
+        manifest
     }
 }

@@ -1,4 +1,5 @@
 //! A read view on RocksDB: a snapshot that keeps the database open for as long as the view lives.
+//! The snapshot borrows the database, so storing both in one value needs unsafe code.
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -2,7 +2,7 @@
 //! writing, loudly, and what was acknowledged must be there after a restart, be it by a cut of the power.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nokv_engine::{Cf, Engine as _, Error, RocksEngine, WriteBatch};
 
@@ -78,7 +78,9 @@ fn a_shutdown_after_a_failed_background_sync_of_the_manifest_leaves_a_database_t
         batch.delete(Cf::Raw, b"absent");
         // The write fails if the flush has already failed.
         let _ = engine.write(&batch, false);
+        let began = Instant::now();
         while engine.statistics().unwrap().background_errors == 0 {
+            assert!(began.elapsed() < Duration::from_secs(120), "no flush failed");
             thread::sleep(Duration::from_millis(1));
         }
         if closes {

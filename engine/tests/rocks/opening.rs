@@ -41,6 +41,16 @@ fn a_missing_directory_is_made() {
 }
 
 #[test]
+fn an_operators_file_named_archive_does_not_prevent_opening_or_closing() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(open(directory.path()).unwrap());
+    // RocksDB looks for old write-ahead logs in a subdirectory of this name.
+    fs::write(directory.path().join("archive"), "notes").unwrap();
+    open(directory.path()).unwrap().close().unwrap();
+    assert_eq!(fs::read(directory.path().join("archive")).unwrap(), b"notes");
+}
+
+#[test]
 fn a_directory_in_use_by_another_process_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = Running::start(Task::Hold, directory.path(), None);

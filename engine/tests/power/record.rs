@@ -398,3 +398,14 @@ fn what_is_done_to_files_is_written_down() {
     ];
     assert_eq!(recording.end(), expected);
 }
+
+#[test]
+fn only_the_first_selected_sync_fails() {
+    let directory = tempfile::tempdir().unwrap();
+    let recording = Recording::begin(directory.path(), None);
+    recording.fail_next_sync(|path| path == Path::new("b"));
+    let sync = |name| std::fs::File::create(directory.path().join(name)).unwrap().sync_data().is_ok();
+    let outcomes = ["a", "b", "b"].map(sync);
+    recording.end();
+    assert_eq!(outcomes, [true, false, true]);
+}

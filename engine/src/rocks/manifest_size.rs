@@ -8,7 +8,7 @@ use librocksdb_sys as ffi;
 use rocksdb::{AsRawPtr as _, DB};
 
 /// The file number and the synced size of the current manifest. RocksDB advances both only after a successful sync.
-/// Returns `None` if RocksDB cannot list the directory, or its subdirectory `archive`.
+/// Returns `None` if RocksDB cannot find all write-ahead logs in the directory and its subdirectory `archive`.
 ///
 /// The call is slow: RocksDB lists the directory, deletes obsolete files, and waits for deletions in progress.
 #[allow(unsafe_code, reason = "calls RocksDB's C API")]

@@ -2,7 +2,7 @@
 //! known to be on disk. RocksDB itself accepts a write-ahead log or a manifest that ends early.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
 use rocksdb::DB;
@@ -87,15 +87,17 @@ impl Shared {
         if !self.watermark.is_kept() {
             return Ok(());
         }
-        // The manifest cannot be read if, for example, RocksDB has just replaced the file. The old prefix then remains
-        // a valid lower bound.
-        if let Some(prefix) = synced_manifest(&self.db, ManifestPrefix::of(self.watermark.marks())) {
-            self.watermark.raise(|marks| {
+        let disk =
+            |error| Error::Disk(format!("the manifest or the watermark in {}: {error}", self.db.path().display()));
+        match synced_manifest(&self.db, ManifestPrefix::of(self.watermark.marks())) {
+            Ok(prefix) => self.watermark.raise(|marks| {
                 let [sequence, ..] = *marks;
                 *marks = prefix.max(ManifestPrefix::of(*marks)).marks(sequence);
-            });
+            }),
+            // RocksDB has just replaced it by a newer one.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(disk(error)),
         }
-        let disk = |error| Error::Disk(format!("the watermark in {}: {error}", self.db.path().display()));
         self.watermark.sync().map_err(disk)
     }
 }
@@ -104,9 +106,9 @@ impl Shared {
 ///
 /// Only RocksDB knows that part. If a background sync has failed, the file still appears to contain the lost bytes,
 /// and a second sync succeeds without writing those bytes.
-fn synced_manifest(db: &DB, known: ManifestPrefix) -> Option<ManifestPrefix> {
-    let (number, bytes) = synced_manifest_size(db)?;
+fn synced_manifest(db: &DB, known: ManifestPrefix) -> io::Result<ManifestPrefix> {
+    // An earlier result is still a valid lower bound.
+    let Some((number, bytes)) = synced_manifest_size(db) else { return Ok(known) };
     let prefix = if number == known.number { known } else { ManifestPrefix { number, ..ManifestPrefix::default() } };
-    let file = File::open(db.path().join(prefix.name())).ok()?;
-    prefix.extended(&file, bytes.saturating_sub(prefix.bytes)).ok()
+    prefix.extended(&File::open(db.path().join(prefix.name()))?, bytes.saturating_sub(prefix.bytes))
 }

@@ -113,18 +113,15 @@ impl Store {
         !self.dirty.is_empty() || !self.tasks.is_empty() || !self.outbox.is_empty()
     }
 
-    /// Ticks all peers if a tick is due. Missed ticks are skipped, because time in which this process was paused must
-    /// not count towards election timeouts.
+    /// Ticks if a tick is due. A late tick postpones all later ticks: time in which this process was paused must not
+    /// count towards election timeouts, and [`crate::Config::lease`] relies on a full interval between two ticks.
     pub fn tick(&mut self, now: MonotonicTime) {
         self.release_due(now);
         self.end_batch(now);
         if now < self.next_tick {
             return;
         }
-        self.next_tick = (self.next_tick + self.context.config.tick).max(now);
-        if self.next_tick == now {
-            self.next_tick = now + self.context.config.tick;
-        }
+        self.next_tick = now + self.context.config.tick;
         let hibernate_after = self.context.config.hibernate_after(self.active);
         self.active = 0;
         for (region, peer) in &mut self.peers {

@@ -1,5 +1,4 @@
-//! A machine that stood still without knowing: its monotonic clock did not count, and its wall clock is set right
-//! afterwards. No lease of before may outlive that.
+//! Leases on machines that pause.
 
 use std::time::Duration;
 
@@ -7,6 +6,8 @@ use nokv_raftstore::{Clock as _, Config};
 
 use crate::cluster::Cluster;
 
+/// A machine that stood still without knowing: its monotonic clock did not count, and its wall clock is set right
+/// afterwards. No lease of before may outlive that.
 #[test]
 fn a_lease_ends_with_a_step_of_the_wall_clock_before_anybody_has_noticed() {
     let mut cluster = Cluster::new(3, &[], Config::default());
@@ -32,4 +33,22 @@ fn a_lease_ends_with_a_step_of_the_wall_clock_before_anybody_has_noticed() {
     }
     cluster.clock.step_wall(1);
     assert!(cluster.node(leader).lease_view(1).is_some(), "slewing ends nothing");
+}
+
+/// A follower can process a heartbeat just before a late tick. Its ticks must still outlast the leader's lease.
+#[test]
+fn the_ticks_of_an_election_timeout_outlast_a_lease_even_if_the_first_is_late() {
+    let config = Config::default();
+    for late_ms in [0, 50, 99, 100, 250] {
+        let mut cluster = Cluster::new(3, &[], config.clone());
+        let store = &mut cluster.node(1).parts.store;
+        let first = store.next_tick() + Duration::from_millis(late_ms);
+        let mut last = first;
+        store.tick(first);
+        for _ in 1..config.election_ticks_min {
+            last = store.next_tick();
+            store.tick(last);
+        }
+        assert!(last.since(first) > config.lease(), "{:?} if the first tick is {late_ms} ms late", last.since(first));
+    }
 }

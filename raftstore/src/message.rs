@@ -3,7 +3,7 @@
 //! messages are always accepted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
@@ -17,6 +17,10 @@ use crate::merge::{Claim, CommitMergeRequest, FrozenPeer, MergeRequest, Successo
 use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitRequest, Waiter};
 use crate::snapshot::{ArrivedSnapshot, RegionSnapshot};
 use crate::waker::Waker;
+
+/// The maximum number of messages that one iteration takes. This bounds the time between two syncs, and between two
+/// polls of the network.
+const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
 
 /// A message to a raft loop.
 #[derive(Debug)]
@@ -101,12 +105,27 @@ pub enum StoreMessage {
     Stop,
 }
 
+/// The numbers of messages that have entered and left a mailbox.
+#[derive(Debug, Default)]
+struct Counts {
+    queued: AtomicU64,
+    taken: AtomicU64,
+}
+
+impl Counts {
+    fn waiting(&self) -> usize {
+        // On a sender's thread, the loop may take newer messages between the two loads.
+        let waiting = self.queued.load(Ordering::Relaxed).saturating_sub(self.taken.load(Ordering::Relaxed));
+        usize::try_from(waiting).unwrap_or(usize::MAX)
+    }
+}
+
 /// The sending end of a raft loop's mailbox.
 #[derive(Clone, Debug)]
 pub struct Mailbox {
     sender: Sender<StoreMessage>,
     waker: Arc<Waker>,
-    waiting: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
     waiting_max: usize,
     /// Set while new proposals wait for the batch in flight. The commit of that batch wakes the loop.
     is_paced: Arc<AtomicBool>,
@@ -117,16 +136,16 @@ pub struct Mailbox {
 pub struct MailboxReceiver {
     receiver: Receiver<StoreMessage>,
     waker: Arc<Waker>,
-    waiting: Arc<AtomicUsize>,
+    counts: Arc<Counts>,
 }
 
 /// Creates a mailbox that rejects external messages while `waiting_max` messages are queued.
 pub fn mailbox(waiting_max: usize) -> (Mailbox, MailboxReceiver) {
     let (sender, receiver) = crossbeam_channel::unbounded();
-    let (waker, waiting) = (Arc::new(Waker::default()), Arc::new(AtomicUsize::new(0)));
+    let (waker, counts) = (Arc::new(Waker::default()), Arc::new(Counts::default()));
     let mailbox =
-        Mailbox { sender, waker: waker.clone(), waiting: waiting.clone(), waiting_max, is_paced: Arc::default() };
-    (mailbox, MailboxReceiver { receiver, waker, waiting })
+        Mailbox { sender, waker: waker.clone(), counts: counts.clone(), waiting_max, is_paced: Arc::default() };
+    (mailbox, MailboxReceiver { receiver, waker, counts })
 }
 
 impl Mailbox {
@@ -138,7 +157,7 @@ impl Mailbox {
     /// Like [`Mailbox::offer`], but does not wake the loop if `can_wait` returns true. `can_wait` is called after the
     /// message is queued.
     pub fn offer_unless(&self, message: StoreMessage, can_wait: impl FnOnce() -> bool) -> Result<(), Refused> {
-        if self.waiting.load(Ordering::Relaxed) >= self.waiting_max {
+        if self.counts.waiting() >= self.waiting_max {
             return Err(Refused::Full);
         }
         self.push_to_queue(message)?;
@@ -178,8 +197,18 @@ impl Mailbox {
         Ok(())
     }
 
+    /// The number of messages that have been queued since the mailbox was created.
+    pub(crate) fn queued(&self) -> u64 {
+        self.counts.queued.load(Ordering::Relaxed)
+    }
+
+    /// The number of messages that the loop has taken since the mailbox was created.
+    pub(crate) fn taken(&self) -> u64 {
+        self.counts.taken.load(Ordering::Relaxed)
+    }
+
     fn push_to_queue(&self, message: StoreMessage) -> Result<(), Refused> {
-        self.waiting.fetch_add(1, Ordering::Relaxed);
+        self.counts.queued.fetch_add(1, Ordering::Relaxed);
         self.sender.send(message).map_err(|_| Refused::Ended)
     }
 }
@@ -209,8 +238,13 @@ impl MailboxReceiver {
     /// Returns the next message without blocking.
     pub fn try_next(&self) -> Option<StoreMessage> {
         let message = self.receiver.try_recv().ok()?;
-        self.waiting.fetch_sub(1, Ordering::Relaxed);
+        self.counts.taken.fetch_add(1, Ordering::Relaxed);
         Some(message)
+    }
+
+    /// Returns the messages of one iteration without blocking.
+    pub fn next_batch(&self) -> impl Iterator<Item = StoreMessage> {
+        std::iter::from_fn(|| self.try_next()).take(MESSAGES_PER_ITERATION_MAX)
     }
 
     /// Makes senders wake `poller`, in which the raft loop sleeps from now on.
@@ -233,7 +267,7 @@ impl MailboxReceiver {
 
     /// The number of queued messages.
     pub fn waiting(&self) -> usize {
-        self.waiting.load(Ordering::Relaxed)
+        self.counts.waiting()
     }
 }
 

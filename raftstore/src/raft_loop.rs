@@ -17,9 +17,6 @@ use crate::store::Store;
 use crate::write_times::LogWrites;
 use crate::{Clock, StoreError};
 
-/// The maximum number of messages that one iteration processes. This bounds the time between two syncs.
-const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
-
 /// A raft loop and the resources that it uses.
 #[derive(Debug)]
 pub struct RaftLoop<E> {
@@ -69,12 +66,12 @@ impl<E: Engine> RaftLoop<E> {
     fn take_in(&mut self) -> Result<bool, StoreError> {
         let now = self.clock.now();
         let idle = if self.store.has_work() { std::time::Duration::ZERO } else { self.store.next_tick().since(now) };
-        let mut next = self.mailbox.next_within(self.poller.as_mut(), idle);
+        let first = self.mailbox.next_within(self.poller.as_mut(), idle);
         let now = self.clock.now();
         self.store.compare_clocks(self.clock.as_ref(), now);
         self.store.tick(now);
         let mut taken = 0;
-        while let Some(mut message) = next {
+        for mut message in first.into_iter().chain(self.mailbox.next_batch()) {
             if matches!(message, StoreMessage::Stop) {
                 return Ok(false);
             }
@@ -89,10 +86,6 @@ impl<E: Engine> RaftLoop<E> {
                 self.store.handle(message, now)?;
             }
             taken += 1;
-            if taken >= MESSAGES_PER_ITERATION_MAX {
-                break;
-            }
-            next = self.mailbox.try_next();
         }
         if taken > 0 {
             self.metrics.observe_ready_messages(taken);

@@ -13,6 +13,7 @@
 //! | `deferred_followers.rs` | appends and heartbeats that a store saves while it has writes |
 //! | `leaderships.rs` | which leadership continues which |
 //! | `pacing.rs` | proposals that wait for the batch in flight |
+//! | `saturation.rs` | elections on stores that process heartbeats more slowly than ticks cause them |
 //! | `scripts.rs` | the scripts of `testscripts/` |
 //! | `strays.rs` | a region leaves all stores that an absent replica knows |
 //! | `threads/` | stores on real threads |
@@ -32,6 +33,7 @@ mod races;
 mod recovery;
 mod removals;
 mod repair;
+mod saturation;
 mod scripts;
 mod strays;
 mod threads;

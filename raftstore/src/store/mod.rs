@@ -40,6 +40,8 @@ pub struct Store {
     dirty: BTreeSet<RegionId>,
     visits: u64,
     next_tick: MonotonicTime,
+    /// The number of messages that had been queued in the loop's mailbox when the peers were last ticked.
+    queued_at_tick: u64,
     deferral: Deferral,
     release: deferral::ReleaseTimer,
     pacing: pacing::Pacing,
@@ -74,6 +76,7 @@ impl Store {
             dirty,
             visits: 0,
             next_tick,
+            queued_at_tick: 0,
             deferral: Deferral::default(),
             release: deferral::ReleaseTimer::default(),
             pacing: pacing::Pacing::default(),
@@ -122,6 +125,21 @@ impl Store {
             return;
         }
         self.next_tick = now + self.context.config.tick;
+        self.tick_peers(now);
+        self.tick_liveness();
+        self.drop_forgotten();
+    }
+
+    /// Ticks all peers, unless a message that was queued before their last tick is still queued.
+    ///
+    /// Raft's time therefore slows down on a saturated loop. Otherwise ticks could cause heartbeats faster than the
+    /// loops process them, until every vote waited in a mailbox for longer than an election timeout.
+    fn tick_peers(&mut self, now: MonotonicTime) {
+        let mailbox = self.context.mailboxes.of_loop(self.context.slot);
+        if mailbox.taken() < self.queued_at_tick {
+            return;
+        }
+        self.queued_at_tick = mailbox.queued();
         let hibernate_after = self.context.config.hibernate_after(self.active);
         self.active = 0;
         for (region, peer) in &mut self.peers {
@@ -134,8 +152,6 @@ impl Store {
         }
         self.limit_logs();
         self.tick_merges();
-        self.tick_liveness();
-        self.drop_forgotten();
     }
 
     /// Expires all leases if the wall clock has jumped relative to the monotonic clock since the last call. Such a jump

@@ -100,20 +100,25 @@ impl Node {
         let mut was_asleep = true;
         loop {
             self.take_in()?;
-            if !self.parts.store.has_work() {
+            if !self.parts.store.has_work() && self.parts.receiver.waiting() == 0 {
                 return Ok(());
             }
             self.counts.wake_ups += u64::from(std::mem::take(&mut was_asleep));
-            self.counts.iterations += 1;
-            let mut batch = self.collect()?;
-            let first = std::mem::take(&mut batch.apply_first);
-            let reports = self.apply(first)?;
-            self.write(&batch)?;
-            let tasks = self.finish(&mut batch);
-            self.report(reports)?;
-            let reports = self.apply(tasks)?;
-            self.report(reports)?;
+            self.finish_iteration()?;
         }
+    }
+
+    /// Runs the steps of an iteration that follow [`Node::take_in`].
+    pub fn finish_iteration(&mut self) -> Result<(), StoreError> {
+        self.counts.iterations += 1;
+        let mut batch = self.collect()?;
+        let first = std::mem::take(&mut batch.apply_first);
+        let reports = self.apply(first)?;
+        self.write(&batch)?;
+        let tasks = self.finish(&mut batch);
+        self.report(reports)?;
+        let reports = self.apply(tasks)?;
+        self.report(reports)
     }
 
     /// Messages and time, into the store.
@@ -121,7 +126,7 @@ impl Node {
         let now = self.now();
         self.parts.store.compare_clocks(self.clock.as_ref(), now);
         self.parts.store.tick(now);
-        while let Some(message) = self.parts.receiver.try_next() {
+        for message in self.parts.receiver.next_batch() {
             if let (StoreMessage::SnapshotSent { .. }, Some(late)) = (&message, &mut self.late_reports) {
                 late.push(message);
                 continue;

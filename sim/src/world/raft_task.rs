@@ -16,9 +16,6 @@ use super::apply_task::ApplyQueue;
 use super::{Node, World};
 use crate::random::Random;
 
-/// Most messages taken in by one iteration, as in the production loop.
-const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
-
 /// Iterations at one virtual instant after which a loop is taken to spin. Without disk time, every message may take
 /// one.
 const ITERATIONS_AT_ONCE_MAX: u32 = 20_000;
@@ -78,11 +75,7 @@ impl RaftTask {
         let now = self.node.clock.now();
         self.store.compare_clocks(self.node.clock.as_ref(), now);
         self.store.tick(now);
-        for _ in 0..MESSAGES_PER_ITERATION_MAX {
-            let Some(message) = self.receiver.try_next() else { break };
-            self.store.handle(message, now)?;
-        }
-        Ok(())
+        self.receiver.next_batch().try_for_each(|message| self.store.handle(message, now))
     }
 
     async fn execute(&mut self, batch: &mut ReadyBatch) -> Result<(), StoreError> {

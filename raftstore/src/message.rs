@@ -18,8 +18,8 @@ use crate::request::{MembersRequest, PeerProgress, Proposal, ReadRequest, SplitR
 use crate::snapshot::{ArrivedSnapshot, RegionSnapshot};
 use crate::waker::Waker;
 
-/// The maximum number of messages that one iteration takes. This bounds the time between two syncs, and between two
-/// polls of the network.
+/// The maximum number of messages that an iteration takes after its wait. This bounds the time between two syncs, and
+/// between two polls of the network.
 const MESSAGES_PER_ITERATION_MAX: usize = 4_096;
 
 /// A message to a raft loop.

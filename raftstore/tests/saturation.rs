@@ -74,6 +74,7 @@ fn saturated_stores_elect_leaders_and_keep_them() {
     let mut stores = Stores::start(Duration::from_micros(40));
     stores.run(Duration::from_secs(3));
     let early = stores.leader_terms();
+    assert!(early.len() > REGIONS / 2, "{} regions have a leader", early.len());
     stores.run(Duration::from_secs(9));
     let late = stores.leader_terms();
     assert_eq!((late.len(), lost(&early, &late)), (REGIONS, 0), "regions with a leader, and lost leaders");
@@ -93,7 +94,7 @@ fn one_saturated_store_keeps_its_leaders_and_a_short_queue() {
 }
 
 #[test]
-fn a_long_queue_does_not_delay_liveness_messages() {
+fn a_store_with_a_long_queue_sends_its_liveness_messages_on_time() {
     let config = Config { hibernate_after_ticks: 10, ..Config::default() };
     let mut cluster = Cluster::new(3, &[], config.clone());
     let leader = cluster.elect(1);

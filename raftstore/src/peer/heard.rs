@@ -39,7 +39,7 @@ impl Peer {
         }
     }
 
-    /// Time since a member's last message.
+    /// A lower bound for the time since a member's last message, because ticks can be late or skipped.
     pub(super) fn inactive_for(&self, id: u64, progress: &Progress) -> Duration {
         if id == self.me.id || progress.recent_active {
             return Duration::ZERO;

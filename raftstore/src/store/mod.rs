@@ -133,7 +133,8 @@ impl Store {
     /// Ticks all peers, unless a message that was queued before their last tick is still queued.
     ///
     /// Raft's time therefore slows down on a saturated loop. Otherwise ticks could cause heartbeats faster than the
-    /// loops process them, until every vote waited in a mailbox for longer than an election timeout.
+    /// loops process them, until every vote waited in a mailbox for longer than an election timeout. If the queue
+    /// takes half an election timeout to process, heartbeats become so rare that leaderships move to faster stores.
     fn tick_peers(&mut self, now: MonotonicTime) {
         let mailbox = self.context.mailboxes.of_loop(self.context.slot);
         if mailbox.taken() < self.queued_at_tick {

@@ -1,4 +1,5 @@
-//! Stores with so many active regions that their raft loops are saturated. Each message takes virtual time to process.
+//! Stores with so many active regions that their raft loops are saturated.
+//! Each message takes virtual time to process, so the results do not depend on the speed of the machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

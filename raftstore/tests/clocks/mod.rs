@@ -1,4 +1,5 @@
-//! Leases on machines that pause.
+//! Leases on machines that pause: a step of the wall clock ends a lease, and a late tick does not shorten a follower's
+//! refusal to vote.
 
 use std::time::Duration;
 

@@ -111,7 +111,7 @@ pub const MUTATIONS: [Mutation; 167] = [
     mutation(commits::IGNORE_EARLIER_LEADERS, "locks_transfers", 40),
     mutation(commits::INHERIT_ANY_BOUND, "locks_transfers", 40),
     mutation(commits::KEEP_BOUND_AT_SECONDARY, "server: mutate", 40),
-    mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 40),
+    mutation(commits::CUT_PAGE_AT_LOCK, "server: Go scans", 400),
     mutation(nokv_server::failpoints::NAME_UNKNOWN_LEADER, "server: placement", 200),
     mutation(reads::NEWEST_PASSES_PRIMARY_LOCK, "percolator: read point", 40),
     mutation(reads::NEWEST_PASSES_IN_MEMORY_LOCKS, "percolator: in-memory locks", 40),

@@ -4,6 +4,7 @@
 
 use nokv_engine::failpoint::{REPEAT_BLIND_WRITES, STANDBY_ACCEPTS_OLD_TRANSACTIONS};
 use nokv_replication::failpoints::SWITCH_WITHOUT_CATCHING_UP;
+use nokv_server::executor::commit_failpoints::CUT_PAGE_AT_LOCK;
 use nokv_sim::mutations::{MUTATIONS, Mutation, find};
 
 use crate::parts::{Part, in_parts};
@@ -25,8 +26,9 @@ fn a_search_for_no_mistake_fails() {
 
 in_parts!(mistakes_are_found: a b c d e f g h i j k l);
 fn mistakes_are_found(part: Part) {
-    // These need a change of roles or a lost response at the right time, and they lose or repeat acknowledged writes.
-    let rare = [SWITCH_WITHOUT_CATCHING_UP, STANDBY_ACCEPTS_OLD_TRANSACTIONS, REPEAT_BLIND_WRITES];
+    // These need a change of roles, a lost response or a lock at the right time, and they lose, repeat or hide
+    // acknowledged writes.
+    let rare = [SWITCH_WITHOUT_CATCHING_UP, STANDBY_ACCEPTS_OLD_TRANSACTIONS, REPEAT_BLIND_WRITES, CUT_PAGE_AT_LOCK];
     let is_checked = |mutation: &&Mutation| mutation.within_seeds <= SOON || rare.contains(&mutation.name);
     part.of(MUTATIONS.iter().filter(is_checked)).for_each(assert_found);
 }

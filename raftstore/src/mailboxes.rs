@@ -150,6 +150,12 @@ impl Mailboxes {
 }
 
 /// The loop that owns `region` after a restart.
+///
+/// The id is hashed, because regions and their replicas draw ids from one sequence. With three replicas, the regions of
+/// a split have every fourth id, so the remainder of the id would put all those regions into one of two or four loops.
 pub(crate) fn home_loop(region: RegionId, loops: usize) -> usize {
-    usize::try_from(region.0).unwrap_or(0) % loops.max(1)
+    /// 2^64 divided by the golden ratio, the multiplier of Fibonacci hashing.
+    const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+    let hash = u128::from(region.0.wrapping_mul(MULTIPLIER));
+    ((hash * loops as u128) >> u64::BITS) as usize
 }

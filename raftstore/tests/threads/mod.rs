@@ -171,3 +171,28 @@ fn a_split_region_is_led_at_once_whichever_loop_its_id_falls_to() {
     stores.iter().for_each(|(store, _)| store.stop());
     stores.into_iter().for_each(|(_, running)| running.join());
 }
+
+/// A split allocates one id for each new region and one for each of its replicas, so region ids share a stride.
+#[test]
+fn regions_are_spread_over_the_raft_loops_whatever_the_stride_of_their_ids() {
+    const REGIONS: usize = 240;
+    for stride in [1, 2, 4, 6, 8] {
+        let key = |number: usize| if number.is_multiple_of(REGIONS) { String::new() } else { format!("{number:03}") };
+        let nth = |number: usize| Region {
+            start_key: key(number).into(),
+            end_key: key(number + 1).into(),
+            ..region(1_003 + number as u64 * stride, "", "")
+        };
+        let engine = MemoryEngine::new();
+        let log = Arc::new(SharedRaftLog::new(engine.clone()));
+        bootstrap(&engine, log.as_ref(), StoreId(1), &(0..REGIONS).map(nth).collect::<Vec<_>>()).expect("a new disk");
+        for raft_loops in [1, 2, 3, 4, 8] {
+            let config = Config { raft_loops, ..Config::default() };
+            let (clock, logger) = (Arc::new(RealClock(Instant::now())), slog::Logger::root(slog::Discard, slog::o!()));
+            let opened = open(engine.clone(), log.clone(), StoreId(1), config, clock, &logger).expect("a sound disk");
+            let counts: Vec<_> = opened.loops.iter().map(|parts| parts.store.peers().count()).collect();
+            let share = REGIONS / raft_loops;
+            assert!(counts.iter().all(|count| count.abs_diff(share) <= share / 4), "stride {stride}: {counts:?}");
+        }
+    }
+}

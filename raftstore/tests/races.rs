@@ -201,6 +201,34 @@ fn a_frozen_source_that_learns_of_its_removal_does_not_clear_the_keys_of_its_tar
     assert!(cluster.node(3).value(b"z").is_some());
 }
 
+/// A split creates the source in its parent's raft loop, although the source's id belongs to the other loop.
+#[test]
+fn a_source_outside_the_loop_of_its_id_is_destroyed_after_the_snapshot_of_its_target() {
+    assert_ne!(RegionId(1).shard(2), RegionId(2).shard(2));
+    let mut cluster = cluster();
+    cluster.crash(3, 0);
+    cluster.config.raft_loops = 2;
+    cluster.start(3);
+    let _outcome = cluster.node(1).split(1, 2, b"m");
+    cluster.run(Duration::from_secs(3));
+    assert_eq!(cluster.node(3).parts.store.peers().count(), 2);
+    (1..=2).for_each(|store| cluster.network.partition(StoreId(store), StoreId(3)));
+    let mut merged = cluster.node(1).merge(2, 1);
+    cluster.run(Duration::from_millis(200));
+    assert!(matches!(merged.try_recv(), Ok(Some(Ok(())))));
+    for key in 0..40 {
+        let _outcome = cluster.node(1).put(1, &[key], b"value");
+        cluster.run(Duration::from_millis(5));
+    }
+    cluster.run(Duration::from_secs(3));
+    cluster.network.heal();
+    cluster.run(Duration::from_secs(12));
+    assert_ne!(cluster.node(1).snapshots_begun, 0);
+    assert!(cluster.node(3).value(&[39]).is_some());
+    let peers: Vec<_> = cluster.node(3).parts.store.peers().map(|peer| peer.region_id()).collect();
+    assert_eq!(peers, [RegionId(1)]);
+}
+
 /// The snapshot is never restored.
 #[test]
 fn a_frozen_source_goes_when_its_target_is_removed() {

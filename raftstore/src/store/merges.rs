@@ -175,12 +175,11 @@ impl Store {
             let region = source.region.region_id();
             match restored {
                 Some(successor) => {
-                    self.context.delegates.add_merged_tombstone(
-                        &source.region,
-                        self.context.delegates.store(),
-                        Some(successor),
-                    );
-                    self.notify(region, StoreMessage::Merged(region, successor));
+                    // The tombstone removes the delegate, which is the only record of the source's loop.
+                    let (mailbox, delegates) = (self.context.mailboxes.of(region), &self.context.delegates);
+                    delegates.add_merged_tombstone(&source.region, delegates.store(), Some(successor));
+                    // If that loop has exited, the node is stopping.
+                    let _ = mailbox.push(StoreMessage::Merged(region, successor));
                 }
                 None => self.notify(region, StoreMessage::UnfreezePeer(region)),
             }

@@ -76,7 +76,8 @@ impl Node {
         let opened = open(engine.clone(), log.clone(), store, config, clock.clone(), &logger)?;
         let endpoint = network.endpoint(store);
         network.attach(store, Arc::new(opened.inbox));
-        let parts = opened.loops.into_iter().next().expect("one raft loop");
+        // If there are several raft loops, only the loop with the most regions runs.
+        let parts = opened.loops.into_iter().max_by_key(|it| it.store.peers().count()).expect("a raft loop");
         Ok(Self {
             store,
             held: false,

@@ -77,20 +77,20 @@ impl Mailboxes {
         Ok(())
     }
 
-    /// The mailbox of the loop that owns `region`. For a region that is not on this store, `home_loop` chooses the
+    /// The mailbox of the loop that owns `region`. For a region that is not on this store, the region id determines the
     /// loop.
     pub(crate) fn of(&self, region: RegionId) -> &Mailbox {
         self.of_loop(self.slot_of(region))
     }
 
     /// The index of the loop that owns `region`, even if a recovery has retired the replica. For a region that is not
-    /// on this store, `home_loop` chooses the loop.
+    /// on this store, the region id determines the loop.
     pub(crate) fn slot_of(&self, region: RegionId) -> usize {
         if self.by_loop.len() == 1 {
             return 0;
         }
         let slot = self.delegates.table().read().delegates.get(&region).map(|delegate| delegate.slot());
-        slot.unwrap_or_else(|| home_loop(region, self.by_loop.len()))
+        slot.unwrap_or_else(|| region.shard(self.by_loop.len()))
     }
 
     /// Queues a job for a loop. The job is dropped if the loop has exited.
@@ -147,15 +147,4 @@ impl Mailboxes {
     pub(crate) fn all(&self) -> &[Mailbox] {
         &self.by_loop
     }
-}
-
-/// The loop that owns `region` after a restart.
-///
-/// The id is hashed, because regions and their replicas draw ids from one sequence. With three replicas, the regions of
-/// a split have every fourth id, so the remainder of the id would put all those regions into one of two or four loops.
-pub(crate) fn home_loop(region: RegionId, loops: usize) -> usize {
-    /// 2^64 divided by the golden ratio, the multiplier of Fibonacci hashing.
-    const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
-    let hash = u128::from(region.0.wrapping_mul(MULTIPLIER));
-    ((hash * loops as u128) >> u64::BITS) as usize
 }

@@ -12,7 +12,7 @@ use crate::bootstrap::load_regions;
 use crate::handle::Raftstore;
 use crate::ident::StoreIdent;
 use crate::inbox::StoreInbox;
-use crate::mailboxes::{Mailboxes, home_loop};
+use crate::mailboxes::Mailboxes;
 use crate::message::{Mailbox, MailboxReceiver, mailbox};
 use crate::metrics::RaftMetrics;
 use crate::notifier::{Notifier, NotifyInline};
@@ -110,7 +110,7 @@ pub fn open<E: Engine>(
             Liveness::Normal | Liveness::Applying(_) | Liveness::Removing => None,
         };
         let apply = ApplyRecord::load(&view, id)?;
-        if let Some((context, peers, applier)) = sets.get_mut(home_loop(id, config.raft_loops)) {
+        if let Some((context, peers, applier)) = sets.get_mut(id.shard(config.raft_loops)) {
             let mut peer = Peer::load(context, record.region, &apply, now)?;
             peer.delegate().set_known_since(load_snapshot_epoch(&view, id)?);
             delegates.marks().load(&view, id)?;

@@ -30,6 +30,20 @@ id! {
     PeerId
 }
 
+impl RegionId {
+    /// Assigns the region to one of `shards` shards, so that the shards get about equally many regions.
+    ///
+    /// The id is hashed, because regions and their replicas draw ids from one sequence. With three replicas, the
+    /// regions of a split have every fourth id, so their ids all have the same remainder modulo two or four.
+    #[doc(hidden)]
+    pub fn shard(self, shards: usize) -> usize {
+        /// 2^64 divided by the golden ratio, the multiplier of Fibonacci hashing.
+        const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
+        let hash = u128::from(self.0.wrapping_mul(MULTIPLIER));
+        ((hash * shards as u128) >> u64::BITS) as usize
+    }
+}
+
 /// The region that holds the state of the placement service. Other regions get their ids from 1 upwards, and
 /// `u64::MAX` means "no region" in the reports of stores.
 pub const PLACEMENT_REGION: RegionId = RegionId(u64::MAX - 1);

@@ -13,7 +13,7 @@ use nokv_proto::metapb::PeerRole;
 use nokv_proto::pb::GetRegionByKeyRequest;
 use nokv_proto::pb::pd_client::PdClient;
 use nokv_proto::pdpb::GetMembersRequest;
-use nokv_raftstore::{Raftstore, RegionExt as _, Role, StoreId};
+use nokv_raftstore::{Raftstore, RegionExt as _, RegionId, Role, StoreId};
 use nokv_transport::AddressBook;
 use parking_lot::Mutex;
 use slog::{Logger, warn};
@@ -70,16 +70,20 @@ impl LastHeartbeat {
                 let region = &status.state.region;
                 let is_voter =
                     |store: &&StoreId| region.peer_on(**store).is_some_and(|it| it.role() == PeerRole::Voter);
-                let candidates: Vec<_> = connected.iter().filter(is_voter).collect();
-                // The region's id spreads the leaders over the candidates. Each attempt takes the next candidate,
-                // because a store that responds to the probe may still be unable to send Raft messages here.
-                let to = candidates.get((region.id as usize).wrapping_add(attempt).checked_rem(candidates.len())?)?;
-                Some(raftstore.transfer_leader(region.region_id(), Some(**to)))
+                let candidates: Vec<_> = connected.iter().filter(is_voter).copied().collect();
+                let to = choose(region.region_id(), attempt, &candidates)?;
+                Some(raftstore.transfer_leader(region.region_id(), Some(to)))
             });
             join_all(transfers).await;
             attempt += 1;
         }
     }
+}
+
+/// Spreads the leaders over the candidates. Each attempt takes the next candidate, because a store that responds to the
+/// probe may still be unable to send Raft messages here.
+fn choose(region: RegionId, attempt: usize, candidates: &[StoreId]) -> Option<StoreId> {
+    candidates.get((region.shard(candidates.len()) + attempt).checked_rem(candidates.len())?).copied()
 }
 
 /// True if `store` responds to a request that it must forward to placement's leader.
@@ -94,4 +98,19 @@ async fn is_connected(link: &PlacementLink) -> bool {
     let members = link.ask(async |leader| leader.client().get_members(GetMembersRequest::default()).await);
     let responded = timeout(PROBE_TIMEOUT, members).await;
     responded.is_ok_and(|response| response.err().is_none_or(|status| PlacementLink::is_refused(&status)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaders_of_every_fourth_region_id_are_spread_and_try_each_candidate() {
+        let candidates = [StoreId(2), StoreId(3)];
+        let regions = || (1_003..).step_by(4).take(100).map(RegionId);
+        let to_first = regions().filter(|region| choose(*region, 0, &candidates) == Some(StoreId(2))).count();
+        assert!((40..=60).contains(&to_first), "{to_first} of 100 leaders go to one store");
+        assert!(regions().all(|region| choose(region, 0, &candidates) != choose(region, 1, &candidates)));
+        assert_eq!(choose(RegionId(1), 0, &[]), None);
+    }
 }

@@ -10,7 +10,7 @@ use nokv_transport::RegionId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
-/// Regions whose numbers leave the same rest share an order, which costs a wait at times.
+/// The number of locks. Regions that share a lock sometimes wait for each other.
 const ORDERS: usize = 256;
 
 /// The next expiry of a raw key in each region, and the exclusion between writers and the deletion of expired keys.
@@ -38,7 +38,7 @@ impl Default for RawEndings {
 impl RawEndings {
     fn order(&self, region: RegionId) -> Arc<RwLock<()>> {
         let [first, ..] = &self.orders;
-        self.orders.get(region.0 as usize % ORDERS).unwrap_or(first).clone()
+        self.orders.get(region.shard(ORDERS)).unwrap_or(first).clone()
     }
 
     /// Waits until no removal is under way. To be held until the write is applied.
@@ -67,5 +67,20 @@ impl Drop for RawEnding {
         let mut earliest = self.endings.earliest.lock();
         let known = earliest.entry(self.region).or_insert(self.expires_at_ms);
         *known = self.expires_at_ms.min(*known);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_fourth_region_id_uses_all_locks() {
+        let endings = RawEndings::default();
+        let regions = (1_003..).step_by(4).take(4 * ORDERS).map(RegionId);
+        let locks: BTreeSet<_> = regions.map(|region| Arc::as_ptr(&endings.order(region))).collect();
+        assert_eq!(locks.len(), ORDERS);
     }
 }

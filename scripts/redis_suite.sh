@@ -37,8 +37,8 @@ source "$ROOT/scripts/lib/redis.sh"
 
 readonly UNITS=(unit/type/string unit/type/incr unit/expire unit/multi unit/scan unit/keyspace unit/protocol
   unit/type/hash unit/type/set unit/type/zset unit/type/list unit/scripting-eval unit/bitops)
-# Far beyond what a unit takes: seconds.
-readonly UNIT_SECONDS=900
+# Ends a unit that hangs. unit/scan makes about 60,000 sequential writes: ten minutes on a development build.
+readonly UNIT_SECONDS=3600
 GATEWAY_PID="" FAILED=0
 
 # Sets SUITE, a folder with the suite and links to the programs that it looks for there. Its tests of scripts run twice,

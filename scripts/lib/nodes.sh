@@ -8,6 +8,8 @@
 # A node's name is tso (with a topology only), store-1, store-2, … ; what it says (standard output) is appended to
 # $WORKDIR/logs/NAME.out, what it logs (standard error) to NAME.log.
 # Nodes inherit the environment: NOKV_CORES=8 NOKV_RAFT_LOOPS=3 runs any script on the code paths of a large machine.
+# Do not use process substitution here. Bash 5.2 can miss the exit of such a process, and then waits forever for a later
+# command that gets the same process id.
 # shellcheck shell=bash
 
 # shellcheck source=scripts/lib/environment.sh
@@ -162,7 +164,7 @@ nodes_exec() {
 # nodes_start NAME [COMMAND…]: starts a node. It writes to a file, so that nothing depends on who reads along.
 nodes_start() {
   local name=$1 logs="$WORKDIR/logs/$1" command=("${@:2}")
-  (($# > 1)) || mapfile -t command < <(nodes_command "$name")
+  (($# > 1)) || mapfile -t command <<<"$(nodes_command "$name")"
   touch "$logs.out"
   NODE_OUT_START[$name]=$(stat --format=%s "$logs.out")
   (cd "$WORKDIR" && nodes_exec "${command[@]}") >>"$logs.out" 2>>"$logs.log" 9>&- &
@@ -173,7 +175,7 @@ nodes_start() {
 # Waits for the node's own `ready:` line.
 nodes_wait_ready() {
   local name=$1 seconds=$2 deadline=$((SECONDS + $2))
-  until grep -q '^ready:' <(tail --bytes="+$((NODE_OUT_START[$name] + 1))" "$WORKDIR/logs/$name.out"); do
+  until grep -q '^ready:' <<<"$(tail --bytes="+$((NODE_OUT_START[$name] + 1))" "$WORKDIR/logs/$name.out")"; do
     if ! nodes_alive "${NODE_PID[$name]}"; then
       nodes_say "$name exited during startup; end of its log ($WORKDIR/logs/$name.log):"
       tail -n 15 "$WORKDIR/logs/$name.log" >&2

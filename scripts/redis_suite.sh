@@ -75,7 +75,8 @@ run_unit() {
   # Where the suite's own processes meet; another run may have its usual place.
   local ports=$((20100 + RANDOM % 10000))
   (cd "$SUITE" && timeout "$UNIT_SECONDS" tclsh tests/test_helper.tcl --host 127.0.0.1 --port "$PORT" --single "$1" \
-    --baseport "$ports" --skipfile "$WORKDIR/skip" --durable --ignore-encoding --ignore-digest \
+    --timeout "$UNIT_SECONDS" --baseport "$ports" --skipfile "$WORKDIR/skip" --durable \
+    --ignore-encoding --ignore-digest \
     --tags "-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:reset -slow") >"$said" 2>&1 9>&- ||
     status=$?
   sed -i 's/\x1b\[[0-9;]*m//g' "$said"

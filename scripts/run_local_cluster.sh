@@ -200,7 +200,7 @@ watch_nodes() {
       nodes_forget "$name"
       nodes_say "$name (process $pid) exited with status $status. To restart it, run in any terminal:"
       command=("${GATEWAY[@]}")
-      [[ $name == gateway ]] || mapfile -t command < <(nodes_command "$name")
+      [[ $name == gateway ]] || mapfile -t command <<<"$(nodes_command "$name")"
       nodes_say "  $(quoted "${command[@]}")"
     done
     sleep 0.3 9>&-

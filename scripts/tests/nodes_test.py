@@ -5,7 +5,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
-LIBRARY = Path(__file__).resolve().parent.parent / "lib/nodes.sh"
+SCRIPTS = Path(__file__).resolve().parent.parent
+LIBRARY = SCRIPTS / "lib/nodes.sh"
 
 # The node became ready before its restart, and writes $1 afterwards.
 RESTART = """set -euo pipefail
@@ -30,8 +31,11 @@ class Nodes(unittest.TestCase):
             result = self.restart(output)
             self.assertEqual(result.returncode, 0, result.stderr)
         for output in ["", "not ready: yet\n"]:
-            self.assertIn("store-1 exited during startup", self.restart(output).stderr)
+            result = self.restart(output)
+            self.assertEqual(result.returncode, 1)
+            self.assertIn("store-1 exited during startup", result.stderr)
 
-    def test_no_process_substitution_can_hang_a_scenario(self):
-        lines = LIBRARY.read_text(encoding="utf-8").splitlines()
-        self.assertEqual([line for line in lines if "<(" in line], [])
+    def test_no_process_substitution_can_hang_a_cluster_script(self):
+        for script in [LIBRARY, SCRIPTS / "run_local_cluster.sh"]:
+            lines = script.read_text(encoding="utf-8").splitlines()
+            self.assertEqual([line for line in lines if "<(" in line], [], script.name)

@@ -129,7 +129,7 @@ finish_upgrade() {
 # expect_old_refused NAME TEXT
 expect_old_refused() {
   local command output
-  mapfile -t command < <(NOKV=$OLD nodes_command "$1")
+  mapfile -t command <<<"$(NOKV=$OLD nodes_command "$1")"
   ! output=$(timeout 60 "${command[@]}" 2>&1 9>&-) || fail "the old binary ran as $1"
   tail -n 1 <<<"$output"
   grep -q "$2" <<<"$output" || fail "the old binary was not refused with \"$2\""

@@ -36,6 +36,6 @@ class Nodes(unittest.TestCase):
             self.assertIn("store-1 exited during startup", result.stderr)
 
     def test_no_process_substitution_can_hang_a_cluster_script(self):
-        for script in [LIBRARY, SCRIPTS / "run_local_cluster.sh"]:
+        for script in [LIBRARY, SCRIPTS / "run_local_cluster.sh", SCRIPTS / "scenarios/upgrade.sh"]:
             lines = script.read_text(encoding="utf-8").splitlines()
             self.assertEqual([line for line in lines if "<(" in line], [], script.name)
